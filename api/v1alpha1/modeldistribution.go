@@ -92,7 +92,8 @@ type ModelDistributionSpec struct {
 	// +optional
 	ReplaceTag bool `json:"replaceTag,omitempty"`
 	// Shoal: Whether the images are deleted together with this object. Volumes and the copies on nodes are always
-	// deleted. So is an image in the built-in registry that can be packed again from its source.
+	// deleted. With Retain, an image in the built-in registry stays until another model needs its room, and a last copy
+	// until a person deletes it.
 	// +optional
 	// +kubebuilder:default=Retain
 	DeletionPolicy DeletionPolicy `json:"deletionPolicy,omitempty"`

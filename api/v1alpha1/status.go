@@ -156,7 +156,7 @@ const (
 	PhasePaused Phase = "Paused"
 	// PhaseDeleting: the replicas, and the images if the spec says so, are being deleted.
 	PhaseDeleting Phase = "Deleting"
-	// PhaseIdle: no Pod uses a model that Pods have named, and its image is freed. The next Pod brings it back.
+	// PhaseIdle: no Pod uses a model that Pods have named, and its image has made room for another one. The next Pod brings it back.
 	PhaseIdle Phase = "Idle"
 )
 
@@ -193,6 +193,18 @@ type UploadStatus struct {
 	// Why the upload cannot begin.
 	// +optional
 	Message string `json:"message,omitempty"`
+	// The answer to the upload's latest request for room.
+	// +optional
+	Room *UploadRoom `json:"room,omitempty"`
+}
+
+// UploadRoom says whether unused images make room for an upload that the built-in registry has refused.
+type UploadRoom struct {
+	// The request: the value of the annotation shoal.dev/room.
+	Request string `json:"request"`
+	// Whether another try may succeed soon.
+	// +optional
+	MayFit bool `json:"mayFit,omitempty"`
 }
 
 // RegistryStatus is the state of one registry.

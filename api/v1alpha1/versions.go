@@ -9,12 +9,12 @@ const RecordAnnotation = "shoal.dev/record"
 // UndoPrefix begins a value of RefreshAnnotation that asks for the first image of status.earlier.
 const UndoPrefix = "undo-"
 
-// IdleAnnotation asks the hub to free the image of a model that Pods have named, and no longer use.
+// IdleAnnotation allows the hub to free the image of a model that Pods have named, and no longer use.
 const IdleAnnotation = "shoal.dev/idle"
 
 // The values of IdleAnnotation.
 const (
-	// IdleUnused spares a model whose source has no commits, until freeing it lets another one fit into the built-in registry.
+	// IdleUnused spares the model until freeing it lets another one fit into the built-in registry.
 	IdleUnused = "unused"
 	// IdleRoomNeeded means that another model of the namespace waits for its room.
 	IdleRoomNeeded = "room-needed"

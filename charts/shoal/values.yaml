@@ -88,11 +88,11 @@ byName:
   maxModels: 10
   # Size of these models together, in each namespace. Of two versions of a model, only the larger counts
   maxSize: 100Gi
-  # How long such a model keeps its room without a Pod
+  # How long such a model keeps its room in the built-in registry without a Pod. Afterwards, it [goes if another model needs that room](../../docs/by-name-limits.md#unused-models)
   idleTime: 24h
   # How many [freed models](../../docs/by-name-limits.md#unused-models) of each namespace keep their commit. 0: unused models are deleted, and their next Pod gets the newest commit
   maxIdleModels: 100
-  # How long the image that `shoal refresh` has replaced stays after its last Pod, if there is room
+  # How long after its last Pod the image that `shoal refresh` has replaced keeps its room, if it is a last copy. `0s`: such images go with their last Pod
   undoTime: 24h
   # Endpoint for `hf://`, such as a mirror. Empty: Hugging Face itself
   huggingFaceEndpoint: ""

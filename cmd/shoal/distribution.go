@@ -112,6 +112,8 @@ func statusCommand() *cobra.Command {
 registries have it, how many nodes of each cluster have it, and all problems. The role view in the namespace is
 enough. Of a model that a hub or another namespace manages, the command shows only the claim.
 
+Without NAME, it also lists the images of deleted models that the built-in registry retains.
+
 With --nodes, list each node that has the model or should have it, with the progress of its transfer. This needs the
 ClusterRole shoal-viewer.
 

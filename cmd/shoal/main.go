@@ -78,6 +78,7 @@ func root() *cobra.Command {
 	cmd.SetVersionTemplate(release.This().String() + "\n")
 	cmd.AddCommand(images.Commands()...)
 	cmd.AddCommand(distributeCommand(), refreshCommand(), pinCommand(), signCommand(), cacheCommand(), migrateCommand())
+	cmd.AddCommand(deleteImageCommand())
 	cmd.AddCommand(dashboardCommand(), doctorCommand())
 	cmd.AddCommand(certsCommand(), desiredCommand(), planCommand(), applyCommand(), statusCommand(), explainCommand(), clusterCommand(), uninstallCommand(), versionCommand())
 	cmd.AddCommand(linuxCommands()...)

@@ -17,8 +17,7 @@ const referenceIntro = `# Commands
 
 <!-- Written by make generate: change the help texts in cmd/shoal instead. -->
 
-This is what ` + "`shoal COMMAND --help`" + ` prints. [Upgrades](releases/0.1.0.md#earlier-names) lists the hidden names of
-earlier releases.
+This is what ` + "`shoal COMMAND --help`" + ` prints.
 
 | command | |
 |---|---|

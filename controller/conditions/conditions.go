@@ -54,6 +54,8 @@ const (
 
 	// ReasonRefused: another ModelDistribution pushes other files to the same image.
 	ReasonRefused = "Refused"
+	// ReasonNeedsRefresh: the source has lost the files of a model that Pods have named, and no registry has them.
+	ReasonNeedsRefresh = "NeedsRefresh"
 	// ReasonNoMirror: no mirror reports to the region's tracker.
 	ReasonNoMirror = "NoMirror"
 	// ReasonMirrorFull: a mirror has no space on its disk.

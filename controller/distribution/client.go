@@ -13,6 +13,7 @@
 //
 // Distribute also uploads files to the built-in registry, through a tunnel of the API server.
 // Sign runs cosign on the image of a model, also there. Refresh moves a model that Pods name to a new commit.
+// DeleteImage deletes an image that has outlasted its ModelDistribution, and Status lists these.
 // Explain also asks the controller for mirrors and nodes, to name the slowest stage of a transfer.
 // ExplainPod reads a Pod and its Events, in a hub or a member.
 // Status and Explain also read claims, because a namespace can have a model whose ModelDistribution is elsewhere.
@@ -37,16 +38,19 @@ import (
 	"k8s.io/client-go/tools/cache"
 	watchtools "k8s.io/client-go/tools/watch"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 )
 
 // Client reads and writes the ModelDistributions of a hub.
 type Client struct {
-	// ShoalNamespace has the controller that Explain asks for mirrors and nodes. "" means shoal-system.
+	// ShoalNamespace has the controller that Explain asks for mirrors and nodes, and the retained images of deleted
+	// namespaces. "" means shoal-system.
 	ShoalNamespace string
 
 	config        *rest.Config
 	distributions dynamic.NamespaceableResourceInterface
+	retained      dynamic.NamespaceableResourceInterface
 	// namespace is where objects without a namespace belong. If fixed is true, objects of other namespaces are an error,
 	// because the user has given --namespace.
 	namespace string
@@ -63,6 +67,7 @@ func NewClient(config *rest.Config, namespace string, fixed bool) (*Client, erro
 	return &Client{
 		config:        config,
 		distributions: client.Resource(v1alpha1.GroupVersion().WithResource("modeldistributions")),
+		retained:      client.Resource(shoalv1alpha1.GroupVersion().WithResource("retainedimages")),
 		namespace:     namespace, fixed: fixed,
 	}, nil
 }

@@ -66,6 +66,8 @@ type distribution struct {
 	is       selection
 	password string    // of the upload
 	created  types.UID // of the object, if this call has created it
+	// roomRequests counts the calls of askForRoom.
+	roomRequests int
 }
 
 func (r *distribution) run(ctx context.Context) error {

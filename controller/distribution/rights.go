@@ -16,8 +16,8 @@ import (
 
 // This file tells users which rights they lack, and who has them.
 
-// denial matches RBAC's refusal of a request for ModelDistributions (k8s.io/apiserver, responsewriters.Forbidden).
-var denial = regexp.MustCompile(`User "([^"']+)" cannot (\w+) resource "modeldistributions" in API group "[^"]+" ` +
+// denial matches RBAC's refusal of a request for a team's objects (k8s.io/apiserver, responsewriters.Forbidden).
+var denial = regexp.MustCompile(`User "([^"']+)" cannot (\w+) resource "(?:modeldistributions|retainedimages)" in API group "[^"]+" ` +
 	`(?:in the namespace "([^"]+)"|at the cluster scope)`)
 
 // adviseOnRights returns the end of the API server's message: which role the request needs, and who binds it. It is ""

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/terminal/progress"
 )
@@ -37,7 +38,7 @@ func (c *Client) Status(ctx context.Context, opts StatusOptions) error {
 			return err
 		}
 		if !opts.Watch {
-			return opts.print(s, []*v1alpha1.ModelDistribution{d})
+			return opts.print(s, []*v1alpha1.ModelDistribution{d}, nil)
 		}
 	}
 	if opts.Watch {
@@ -52,14 +53,18 @@ func (c *Client) Status(ctx context.Context, opts StatusOptions) error {
 	if err != nil && len(claims) == 0 {
 		return err
 	}
-	if err := opts.print(s, all); err != nil {
+	images, err := c.retainedIn(ctx, s.namespace)
+	if err != nil {
+		return err
+	}
+	if err := opts.print(s, all, images); err != nil {
 		return err
 	}
 	_, err = io.WriteString(opts.Out, claimsText(claims))
 	return err
 }
 
-// isOnePage reports whether a person reads the output once. Programs and watches get only ModelDistributions.
+// isOnePage reports whether a person reads the output once. Programs and watches get no claims.
 func (o StatusOptions) isOnePage() bool { return !o.JSON && !o.Watch }
 
 func (c *Client) watchStatus(ctx context.Context, s selection, opts StatusOptions) error {
@@ -72,7 +77,7 @@ func (c *Client) watchStatus(ctx context.Context, s selection, opts StatusOption
 			return true, nil
 		}
 		if opts.JSON {
-			return false, opts.print(s, all)
+			return false, opts.print(s, all, nil)
 		}
 		return false, screen.show(func(now time.Time) string { return opts.text(s, all, now) })
 	})
@@ -82,10 +87,10 @@ func (c *Client) watchStatus(ctx context.Context, s selection, opts StatusOption
 	return err
 }
 
-// print prints the selected ModelDistributions once.
-func (o StatusOptions) print(s selection, all []*v1alpha1.ModelDistribution) error {
+// print prints the selected ModelDistributions once, and the retained images if there are any.
+func (o StatusOptions) print(s selection, all []*v1alpha1.ModelDistribution, images []shoalv1alpha1.RetainedImage) error {
 	if !o.JSON {
-		_, err := io.WriteString(o.Out, o.text(s, all, time.Now()))
+		_, err := io.WriteString(o.Out, o.text(s, all, time.Now())+retainedText(images, time.Now()))
 		return err
 	}
 	if s.name != "" {
@@ -94,7 +99,10 @@ func (o StatusOptions) print(s selection, all []*v1alpha1.ModelDistribution) err
 	if all == nil {
 		all = []*v1alpha1.ModelDistribution{}
 	}
-	return json.NewEncoder(o.Out).Encode(map[string]any{"items": all})
+	return json.NewEncoder(o.Out).Encode(struct {
+		Items          []*v1alpha1.ModelDistribution `json:"items"`
+		RetainedImages []shoalv1alpha1.RetainedImage `json:"retainedImages,omitempty"`
+	}{all, images})
 }
 
 // text returns the page of one ModelDistribution, or the table of several. Ages are relative to now.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"strings"
 	"syscall"
 	"time"
@@ -52,7 +51,7 @@ func (r *distribution) upload(ctx context.Context) (key string, err error) {
 		if d, err = r.awaitRegistry(ctx, key); err != nil {
 			break
 		}
-		if err = r.sendFiles(ctx, d); !registry.Unavailable(err) || attempt.Last() || ctx.Err() != nil {
+		if err = r.sendWithRoom(ctx, d); !registry.Unavailable(err) || attempt.Last() || ctx.Err() != nil {
 			break
 		}
 		fmt.Fprintf(r.Progress, "the upload continues soon: %v\n", err)
@@ -82,9 +81,7 @@ var errUploadRefused = errors.New("the files cannot be uploaded")
 func isRefusal(err error) bool {
 	_, incomplete := errors.AsType[*publish.IncompleteError](err)
 	_, hasLogin := errors.AsType[*publish.LoginError](err)
-	refused, _ := errors.AsType[*registry.Error](err)
-	noRoom := refused != nil && refused.Status == http.StatusInsufficientStorage && strings.HasPrefix(refused.Op, registry.OpReserve)
-	return incomplete || hasLogin || noRoom || publish.HasOtherContent(err) || errors.Is(err, errUploadRefused)
+	return incomplete || hasLogin || lacksRoom(err) || publish.HasOtherContent(err) || errors.Is(err, errUploadRefused)
 }
 
 // adviseOnContent says what to do if the version has other files.
@@ -205,10 +202,16 @@ func (r *distribution) checkMayConnect(ctx context.Context, namespace string) er
 	return nil // if the review has failed, the connection shows the answer
 }
 
-// endUpload removes the annotation, unless another upload has replaced it.
+// endUpload removes the annotations, unless another upload has replaced them.
 func (r *distribution) endUpload(ctx context.Context, key string) error {
-	path := "/metadata/annotations/" + strings.ReplaceAll(builtin.UploadAnnotation, "/", "~1")
-	patch := fmt.Appendf(nil, `[{"op":"test","path":%[1]q,"value":%[2]q},{"op":"remove","path":%[1]q}]`, path, key)
+	pathOf := func(annotation string) string {
+		return "/metadata/annotations/" + strings.ReplaceAll(annotation, "/", "~1")
+	}
+	patch := fmt.Appendf(nil, `[{"op":"test","path":%[1]q,"value":%[2]q},{"op":"remove","path":%[1]q}`, pathOf(builtin.UploadAnnotation), key)
+	if r.roomRequests > 0 {
+		patch = fmt.Appendf(patch, `,{"op":"remove","path":%q}`, pathOf(builtin.RoomAnnotation))
+	}
+	patch = append(patch, ']')
 	_, err := r.distributions.Namespace(r.is.namespace).Patch(ctx, r.is.name, types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: distributeManager})
 	return err
 }

@@ -52,10 +52,14 @@ func (r packRun) beginVersion(ctx context.Context) (packResult, error) {
 	if errors.Is(err, packing.ErrWrongRecord) {
 		return r.packInstead(ctx, err)
 	}
-	if err == nil {
-		result.warnings = r.compareWithSource(ctx, result.Result, replaceAdvice)
+	if err != nil {
+		return result, err
 	}
-	return result, err
+	result.warnings = r.compareWithSource(ctx, result.Result, replaceAdvice)
+	if r.o.builtIn.isOwn(result.into) { // its retained image may have made room for another model
+		return r.withSignatures(ctx, result)
+	}
+	return result, nil
 }
 
 // restoreVersion adopts an image, or packs it again. An image from another endpoint is adopted only if
@@ -139,12 +143,7 @@ func (r packRun) packExactly(ctx context.Context, image v1alpha1.PackedImage, wh
 	return result, err
 }
 
-// checkRevision returns an error if packing the revision of an image is sure to fail.
-func (r packRun) checkRevision(ctx context.Context, image v1alpha1.PackedImage) (v1alpha1.PackedImage, error) {
-	return image, onlyCertain(r.packer.CheckRevision(ctx, r.task(), image))
-}
-
-// findRevision is checkRevision, but also accepts another revision with the same files, and returns that.
+// findRevision returns an image with the revision that gives its files now, or an error if packing it is sure to fail.
 func (r packRun) findRevision(ctx context.Context, image v1alpha1.PackedImage) (v1alpha1.PackedImage, error) {
 	found, err := r.packer.FindRevision(ctx, r.task(), image, r.report)
 	return found, onlyCertain(err)
@@ -230,26 +229,26 @@ func (r packRun) findRecord(ctx context.Context) (found *record.Record, err erro
 	return found, err
 }
 
-// wake brings back the image of a model that Pods have named. If its revision is gone, they get the
-// present files. Those are not compared first, because Pods wait: the same files give the same image anyway.
+// errFilesGone means that a model which Pods have named cannot get its files back.
+var errFilesGone = errors.New("the source no longer has this model's files")
+
+// wake brings back the image of a model that Pods have named. If its files are gone, Pods wait: only a
+// person may give the name other ones.
 func (r packRun) wake(ctx context.Context, image v1alpha1.PackedImage) (packResult, error) {
-	result, adopted, err := r.bringBack(ctx, image, r.checkRevision)
-	switch {
-	case errors.Is(err, packing.ErrWrongRecord):
-		return r.packInstead(ctx, err)
-	case errors.Is(err, packing.ErrSourceDiffers):
-		result, err = r.packPresent(ctx)
+	result, adopted, err := r.bringBack(ctx, image)
+	if err == nil && !result.is(image) {
+		err = fmt.Errorf("%w: it gives the image %s", packing.ErrSourceDiffers, result.Digest)
+	}
+	refresh := "run shoal refresh --namespace " + r.md.Namespace + " " + r.md.Name
+	if errors.Is(err, packing.ErrSourceDiffers) || errors.Is(err, packing.ErrWrongRecord) {
+		err = &sources.Error{Err: fmt.Errorf("%w. To give Pods its present ones, %s. The revision was %s: %w",
+			errFilesGone, refresh, image.Revision, err)}
 	}
 	if err != nil {
-		return result, err
+		return packResult{}, err
 	}
 	if adopted {
-		refresh := "run shoal refresh --namespace " + r.md.Namespace + " " + r.md.Name
 		result.warnings = r.compareWithSource(ctx, result.Result, refresh)
-	}
-	if !result.is(image) {
-		result.warnings = []string{fmt.Sprintf("the files have changed: the source no longer has those of the "+
-			"revision %s, so Pods get those of %s", image.Revision, result.Revision)}
 	}
 	return r.withSignatures(ctx, result)
 }
@@ -264,16 +263,14 @@ func (r packResult) is(image v1alpha1.PackedImage) bool {
 
 // bringBack adopts an image of a model that Pods have named, or packs its revision with all checks
 // of a new model. The repository belongs to their namespace, so it needs no record of the image.
-func (r packRun) bringBack(
-	ctx context.Context, image v1alpha1.PackedImage, find func(context.Context, v1alpha1.PackedImage) (v1alpha1.PackedImage, error),
-) (_ packResult, adopted bool, _ error) {
+func (r packRun) bringBack(ctx context.Context, image v1alpha1.PackedImage) (_ packResult, adopted bool, _ error) {
 	if followsSource(r.md) {
 		result, err := r.packer.Adopt(ctx, r.task(), image)
 		if !errors.Is(err, packing.ErrImageLost) {
 			return packResult{Result: result, into: r.location()}, err == nil, err
 		}
 	}
-	image, err := find(ctx, image)
+	image, err := r.findRevision(ctx, image)
 	if err != nil {
 		return packResult{}, false, err
 	}

@@ -95,8 +95,7 @@ func TestDeleteAndApplyAgain(t *testing.T) {
 	s := newSite(t)
 	first, inGit := s.commit("a"), s.version(modeluse.HuggingFace)
 	md := s.apply(inGit)
-	s.delete(md)
-	s.stores(md, md.Status.Digest, false)
+	s.deleteAndLose(md)
 	second := s.commit("b")
 	md = s.apply(inGit)
 	s.has(md, first, "differs now")
@@ -108,8 +107,7 @@ func TestDeleteAndApplyAgain(t *testing.T) {
 	s.leavesNothing(md)
 
 	md = s.apply(s.version(modeluse.S3))
-	s.delete(md)
-	s.stores(md, md.Status.Digest, false)
+	s.deleteAndLose(md)
 	s.commit("c")
 	s.refuses(s.apply(s.version(modeluse.S3)), "this version was the image "+md.Status.Digest)
 }
@@ -171,14 +169,23 @@ func TestForgedRecord(t *testing.T) {
 		other.Name, other.Spec.ModelVersion = "other", "other"
 		other = s.apply(other)
 		good := s.commit("a")
+		// A version then gets the present files. A name needs a person for that.
+		appliesWith := func(text string) *v1alpha1.ModelDistribution {
+			md := s.apply(inGit)
+			if modeluse.IsGenerated(md) {
+				s.refuses(md, text)
+				s.annotate(md, v1alpha1.RefreshAnnotation, "1")
+				text = ""
+			}
+			s.has(md, good, text)
+			return md
+		}
 		s.forge(inGit, other, good)
-		md := s.apply(inGit)
-		s.has(md, good, "has other files than the revision")
-		s.delete(md)
+		s.deleteAndLose(appliesWith("has other files than the revision"))
 
 		inGit.Spec.ModelSource.Exclude = []v1alpha1.Glob{"*.txt"}
 		s.forge(inGit, other, "gone")
-		s.has(s.apply(inGit), good, "which the patterns leave out")
+		appliesWith("which the patterns leave out")
 	})
 }
 
@@ -197,8 +204,7 @@ func TestHubSignsNoRecordedCommit(t *testing.T) {
 		md := s.apply(inGit)
 		s.hasSignatures(md, evil, 0)
 
-		s.delete(md)
-		s.stores(md, md.Status.Digest, false)
+		s.deleteAndLose(md)
 		s.forge(inGit, md, evil)
 		md = s.apply(inGit)
 		s.hasSignatures(md, evil, 0)
@@ -269,14 +275,14 @@ func TestRecordOfOtherEndpoint(t *testing.T) {
 	s.has(s.apply(corrected), second, "")
 }
 
-// TestNameAtOtherEndpoint: Pods get the files of the hub that the operator has named.
+// TestNameAtOtherEndpoint: Pods get the files of the hub that the operator has named, but only after a refresh.
 func TestNameAtOtherEndpoint(t *testing.T) {
 	s := newSite(t)
 	first, inGit := s.commit("a"), s.named(modeluse.HuggingFace)
 	s.apply(inGit)
 	s.loseCluster()
 	corrected, second := s.otherHub(inGit)
-	s.has(s.apply(corrected), second, "the source no longer has those of the revision "+first)
+	s.needsRefresh(s.apply(corrected), first, second)
 }
 
 // TestRecordAtMirror: another endpoint with the recorded commit gives the same image.

@@ -40,6 +40,9 @@ type observedBuiltIn struct {
 	isLeftover bool
 	// uploadKey is the builtin.UploadAnnotation of an upload that has not ended, and signingKey that of shoal sign.
 	uploadKey, signingKey string
+	// roomRequest is the builtin.RoomAnnotation of that upload, and room the operation that answers it.
+	roomRequest string
+	room        operationState
 	// retirement is the operation that deletes a leftover.
 	retirement operationState
 	// namespace and cluster are those of BuiltInRegistry.
@@ -49,6 +52,7 @@ type observedBuiltIn struct {
 func (h *reconciler) observeBuiltIn(md *v1alpha1.ModelDistribution) observedBuiltIn {
 	b := builtInUse(md)
 	b.builtInState, b.retirement = h.builtIn.state(), h.copies.state(operationKey{md.UID, retireOperation})
+	b.room = h.rooms.state(operationKey{md.UID, roomOperation})
 	if cfg := h.cfg.BuiltIn; cfg != nil {
 		b.namespace, b.cluster = cfg.Namespace, cfg.Cluster
 	}
@@ -64,6 +68,9 @@ func builtInUse(md *v1alpha1.ModelDistribution) observedBuiltIn {
 		b.signingKey = key
 	} else if b.isUpload {
 		b.uploadKey = key
+	}
+	if request := md.Annotations[builtin.RoomAnnotation]; b.uploadKey != "" && builtin.IsRoomRequestOf(request, b.uploadKey) {
+		b.roomRequest = request
 	}
 	return b
 }
@@ -169,7 +176,7 @@ func canRetire(o observed) bool {
 // ModelDistribution uses the same place.
 func (h *reconciler) freeBuiltIn(ctx context.Context, md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribution, untag bool) error {
 	own, image := registries.BuiltInLocation(md), digest.Digest(md.Status.Digest)
-	if modeluse.IsGenerated(md) {
+	if modeluse.IsGenerated(md) || untag && isPacked(md) {
 		if err := h.forgetImages(ctx, md, own); err != nil {
 			return err
 		}
@@ -222,12 +229,6 @@ func isBeingCopied(md *v1alpha1.ModelDistribution, all []v1alpha1.ModelDistribut
 	})
 }
 
-// retainsUpload reports whether the deletion of an object leaves its image in the built-in registry. An image that can
-// be packed again never stays.
-func retainsUpload(spec *v1alpha1.ModelDistributionSpec, o observed) bool {
-	return o.builtIn.keepsImage() && o.builtIn.isSource && o.packed != "" && spec.DeletionPolicy != v1alpha1.DeletionDelete
-}
-
 // describeBuiltIn sets status.builtInImage and status.upload.
 func describeBuiltIn(o observed, status *v1alpha1.ModelDistributionStatus) {
 	b := o.builtIn
@@ -251,6 +252,7 @@ func describeBuiltIn(o observed, status *v1alpha1.ModelDistributionStatus) {
 		status.Upload.Message = conditions.Shorten(b.whyAway())
 	default:
 		status.Upload.Namespace, status.Upload.Authorities = b.namespace, b.authorities
+		status.Upload.Room = answerRoomRequest(b)
 	}
 }
 

@@ -101,8 +101,9 @@ func TestDeletionInBuiltIn(t *testing.T) {
 		policy v1alpha1.DeletionPolicy
 		stays  bool
 	}{
-		{"", v1alpha1.DeletionRetain, false},
-		{"other.example.com/m:v1", v1alpha1.DeletionRetain, false},
+		{"", v1alpha1.DeletionRetain, true},
+		{"", v1alpha1.DeletionDelete, false},
+		{"other.example.com/m:v1", v1alpha1.DeletionRetain, true},
 		{ownImage, v1alpha1.DeletionRetain, true},
 		{builtin.Host + "/a/other:v1", v1alpha1.DeletionRetain, true},
 		{ownImage, v1alpha1.DeletionDelete, false},
@@ -110,7 +111,7 @@ func TestDeletionInBuiltIn(t *testing.T) {
 		md := withoutRegistries(c.source)
 		md.Spec.DeletionPolicy = c.policy
 		o := synced(md).with(func(o *observed) { o.deleting = now.Add(-time.Second) })
-		if retainsUpload(&md.Spec, o) != c.stays || !plan(&md.Spec, o).deleteImages {
+		if retainsImage(&md.Spec, o) != c.stays || !plan(&md.Spec, o).deleteImages {
 			t.Errorf("%+v: %+v", c, plan(&md.Spec, o))
 		}
 		if o.builtIn.enabled = false; c.policy == v1alpha1.DeletionRetain && !plan(&md.Spec, o).release {

@@ -8,20 +8,22 @@ import (
 	"slices"
 	"time"
 
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"oras.land/oras-go/v2/errdef"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
+	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
-// A deleted ModelDistribution goes at once, but its claims stay while Pods use them, and new Pods can mount them. So its
-// image has to stay in the built-in registry until then. A ConfigMap in the hub's namespace remembers it.
+// A deleted ModelDistribution goes at once, but its claims stay while Pods use them, and new Pods can mount them. So even an
+// image that is not retained has to stay in the built-in registry until then. A ConfigMap in the hub's namespace remembers it.
 // It also allows a new object to move the image's tag. All images in the fleet's registry are freed this way.
 
 const (
@@ -144,34 +146,44 @@ func (h *reconciler) mayBeUsed(ctx context.Context, image *imageInUse) bool {
 	})
 }
 
+// imagesOfLater returns the images of freeLater.
+func (h *reconciler) imagesOfLater(ctx context.Context) (all []imageInUse, _ error) {
+	var notes corev1.ConfigMapList
+	err := h.apiServer.List(ctx, &notes, client.InNamespace(h.laterNamespace()), client.HasLabels{laterLabel})
+	for _, note := range notes.Items {
+		var image imageInUse
+		if json.Unmarshal([]byte(note.Data[laterKey]), &image) == nil { // freeIfUnused reports a damaged one
+			all = append(all, image)
+		}
+	}
+	return all, err
+}
+
 // inheritsTag reports whether a packing may move md's tag in the built-in registry. An object that follows its source
 // may, unless a person's copy needs the image. Others may replace an image of freeLater, if they take its claims over or
-// if its Pods have ended.
+// if its Pods have ended. A retained image has rules of its own.
 func (h *reconciler) inheritsTag(ctx context.Context, md *v1alpha1.ModelDistribution) (bool, error) {
+	name := retained.ImageName(md)
+	kept, err := h.retainedAs(ctx, h.apiServer, name)
+	if err != nil {
+		return false, err
+	}
+	if len(kept) > 0 && kept[0].Spec.Image.Record != "" && !registries.IsUpload(md) {
+		return h.mayReplaceRetained(ctx, md, kept[0]), nil
+	}
 	if followsSource(md) {
 		all, err := h.listDistributions(ctx)
 		return err == nil && !slices.ContainsFunc(sharersOf(md, all), isPacked), err
 	}
-	own := registries.BuiltInLocation(md)
-	repo, err := h.packer.Registries.Open(ctx, md.Namespace, own)
-	if err != nil {
+	var tagged string
+	err = h.findTagged(ctx, name, func(_ *registry.Repository, desc ocispec.Descriptor) { tagged = desc.Digest.String() })
+	if err != nil || tagged == "" {
 		return false, err
 	}
-	defer repo.Close()
-	tagged, err := repo.Resolve(ctx, own.Tag)
-	if errors.Is(err, errdef.ErrNotFound) {
-		return false, nil
-	} else if err != nil {
-		return false, err
-	}
-	var notes corev1.ConfigMapList
-	err = h.apiServer.List(ctx, &notes, client.InNamespace(h.laterNamespace()), client.HasLabels{laterLabel})
-	return slices.ContainsFunc(notes.Items, func(note corev1.ConfigMap) bool {
-		var image imageInUse
-		_ = json.Unmarshal([]byte(note.Data[laterKey]), &image) // freeIfUnused reports a damaged one
+	later, err := h.imagesOfLater(ctx)
+	return slices.ContainsFunc(later, func(image imageInUse) bool {
 		deleted := &image.Object
-		isTagged := builtInUse(deleted).isOwn(own) && deleted.Status.Digest == tagged.Digest.String()
-		if !isTagged {
+		if retained.ImageName(deleted) != name || deleted.Status.Digest != tagged {
 			return false
 		}
 		takesClaimsOver := deleted.Name == md.Name

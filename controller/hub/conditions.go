@@ -71,6 +71,9 @@ func sourceReason(e *sources.Error) string {
 	if _, ok := errors.AsType[*registries.SecretError](e.Err); ok {
 		return "SecretUnusable"
 	}
+	if errors.Is(e.Err, errFilesGone) {
+		return conditions.ReasonNeedsRefresh
+	}
 	return "SourceFailed"
 }
 

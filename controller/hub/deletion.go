@@ -103,12 +103,16 @@ func (h *reconciler) hasLoneRecord(ctx context.Context, md *v1alpha1.ModelDistri
 	return isLone && err == nil
 }
 
-// deleteFromBuiltIn frees the image now or later. Under deletionPolicy Retain, the record stays, so
-// that the version gets the same files if it is applied again.
+// deleteFromBuiltIn retains the image, or frees it now or later.
 func (h *reconciler) deleteFromBuiltIn(
 	ctx context.Context, md *v1alpha1.ModelDistribution, o observed, inUse []string, all []v1alpha1.ModelDistribution,
 ) error {
-	if retainsUpload(&md.Spec, o) {
+	if retainsImage(&md.Spec, o) {
+		if !slices.ContainsFunc(sharersOf(md, all), isPacked) {
+			if err := h.retain(ctx, md, inUse); err != nil {
+				return err
+			}
+		}
 		return h.freeBuiltIn(ctx, md, all, false)
 	}
 	sharers := sharersOf(md, all)

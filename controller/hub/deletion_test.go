@@ -24,6 +24,7 @@ func TestDeletionSparesLateUsers(t *testing.T) {
 			s := newSite(t)
 			s.commit("a")
 			md, late := s.apply(s.version(modeluse.HuggingFace)), s.version(modeluse.HuggingFace)
+			md.Spec.DeletionPolicy = v1alpha1.DeletionDelete
 			registries.SetDefaultRegistry(md)
 			o, err := s.observe(t.Context(), md)
 			must(t, err)
@@ -46,6 +47,7 @@ func TestDeletionSparesSilentCluster(t *testing.T) {
 	s := newSite(t)
 	s.commit("a")
 	md := s.apply(s.version(modeluse.HuggingFace))
+	md.Spec.DeletionPolicy = v1alpha1.DeletionDelete
 	registries.SetDefaultRegistry(md)
 	o, err := s.observe(t.Context(), md)
 	must(t, err)

@@ -16,7 +16,8 @@
 // signatures.go describes the way of signatures, and refresh.go how a model moves to a new commit.
 // adopt.go gives a version its image back, and idle.go frees a model that no Pod uses.
 // draft.go lets the first Pods get a model before it is packed.
-// freeing.go decides what may be freed, and endpoint.go checks an endpoint that has changed.
+// retain.go keeps the image of a deleted object. freeing.go decides what may be freed,
+// and endpoint.go checks an endpoint that has changed.
 //
 // Packing and copying take minutes to hours, so they run as background operations (operations.go). Everything that must
 // survive the process is in the registries and in the object's status: after a restart, the hub observes the same state

@@ -110,7 +110,8 @@ func pinOfDraft(status *v1alpha1.ModelDistributionStatus) (_ v1alpha1.PackedImag
 	return v1alpha1.PackedImage{Revision: status.Draft.Revision, PackingRules: status.Draft.PackingRules}, true
 }
 
-// packDrafted packs the commit of a draft. If the source has lost it, later Pods get the present files.
+// packDrafted packs the commit of a draft. Pods may have got its files, so if the source has lost the
+// commit, only another one with the same files will do. Otherwise the status records it, and wake takes over.
 func (r packRun) packDrafted(ctx context.Context, drafted v1alpha1.PackedImage) (packResult, error) {
 	pinned := r
 	pinned.md = r.md.DeepCopy()
@@ -127,10 +128,16 @@ func (r packRun) packDrafted(ctx context.Context, drafted v1alpha1.PackedImage) 
 	if !errors.Is(r.packer.CheckRevision(ctx, r.task(), drafted), packing.ErrSourceDiffers) {
 		return result, err
 	}
-	result, err = r.packPresent(ctx)
-	result.warnings = []string{fmt.Sprintf("the files have changed: the source no longer has the revision %s, "+
-		"which the first Pods may have got. Later ones get %s", drafted.Revision, result.Revision)}
-	return result, err
+	present, commit, err := r.packer.Draft(ctx, r.task(), true)
+	if _, isUnsuited := errors.AsType[relay.Unsuited](err); err != nil && !isUnsuited {
+		return packResult{}, &sources.Error{Err: err}
+	}
+	if err != nil || present.Digest.String() != r.o.draft.saved.Digest {
+		return packResult{found: &record.Record{Image: drafted}}, nil
+	}
+	pinned.md.Spec.ModelSource = *r.md.Spec.ModelSource.DeepCopy()
+	record.Pin(&pinned.md.Spec.ModelSource, commit)
+	return pinned.packPresent(ctx)
 }
 
 // draftReference returns the name under which nodes fetch the draft in md's status, or "".

@@ -70,14 +70,23 @@ func TestPackingKeepsTheDraftsCommit(t *testing.T) {
 	}
 }
 
+// TestDraftsCommitIsLost: Pods may have got its files, so later ones get no others.
 func TestDraftsCommitIsLost(t *testing.T) {
-	s, from, _ := newDraftSite(t, modeluse.HuggingFace)
-	md := s.drafting(from)
-	s.commit("b")
-	present := s.source.Squash(siteModel)
-	s.restart()
-	s.settle(md)
-	s.has(md, present, "which the first Pods may have got")
+	for name, hasOtherFiles := range map[string]bool{"other files": true, "the same files": false} {
+		t.Run(name, func(t *testing.T) {
+			s, from, drafted := newDraftSite(t, modeluse.HuggingFace)
+			md := s.drafting(from)
+			if hasOtherFiles {
+				s.commit("b")
+			}
+			present := s.source.Squash(siteModel)
+			s.restart()
+			if s.settle(md); hasOtherFiles {
+				s.needsRefresh(md, drafted, present)
+			}
+			s.has(md, present, "")
+		})
+	}
 }
 
 func TestModelsWithoutDraft(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 )
 
 // This file manages status.earlier, the images that refreshes have replaced. Each keeps the second
-// tag of its refresh while Pods use it. The first one is that of an undo: it also stays for
-// Config.UndoTime after its last Pod, and its revision and signatures stay until the next refresh.
+// tag of its refresh while Pods use it. The first one is that of an undo: it stays until its
+// room is needed, and its revision and signatures stay until the next refresh.
 
 const tidyOperation = "tidy"
 

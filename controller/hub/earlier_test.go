@@ -1,6 +1,7 @@
 package hub
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 	"time"
@@ -12,7 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
-// TestUndo: the overwritten files of a bucket come back, also in a new cluster, until their time is over.
+// TestUndo: the overwritten files of a bucket come back, also in a new cluster, unless the operator keeps none.
 func TestUndo(t *testing.T) {
 	s := newSite(t)
 	s.commit("a")
@@ -98,20 +99,22 @@ func TestUndoTimeCountsFromLastPod(t *testing.T) {
 	for i, step := range []struct {
 		after   time.Duration
 		cluster observedCluster
-		stays   bool
+		unused  time.Duration
 	}{
-		{0, countsPods("old", 0), true}, // the nodes have not reported yet
-		{time.Minute, countsPods("old", 1), true},
-		{2 * day, countsPods("old", 0), true},
-		{day / 2, silent, true},
-		{day/2 - time.Second, countsPods("old", 0), true},
-		{time.Second, countsPods("old", 0), false},
+		{0, countsPods("old", 0), 0}, // the nodes have not reported yet
+		{time.Minute, countsPods("old", 1), 0},
+		{2 * day, countsPods("old", 0), 0},
+		{day / 2, silent, day / 2},
+		{2 * day, countsPods("old", 0), 2*day + day/2},
 	} {
 		o.now, o.clusters = o.now.Add(step.after), []observedCluster{step.cluster}
-		if todo := planTidying(md, o, day); (len(todo.free) == 0) != step.stays {
-			t.Errorf("step %d: %+v", i, todo)
+		if todo := planTidying(md, o, day); len(todo.free) > 0 {
+			t.Errorf("step %d: time alone frees %+v", i, todo.free)
 		}
 		describeEarlier(o, &md.Status)
+		if since := cmp.Or(md.Status.Earlier[0].UnusedSince, &metav1.Time{Time: o.now}); o.now.Sub(since.Time) != step.unused {
+			t.Errorf("step %d: it is unused since %v", i, since)
+		}
 	}
 }
 

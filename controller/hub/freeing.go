@@ -7,27 +7,28 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/fewest"
 	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/internal/builtin"
 )
 
-// This file decides which images and records the hub frees (ADR 50). It changes nothing. idle.go, earlier.go
-// and deletion.go carry the decisions out, and room.go collects the facts while a model waits for room.
+// This file decides which images and records the hub frees (ADR 50). It changes nothing. idle.go, earlier.go,
+// retain.go and deletion.go carry the decisions out, and room.go collects the facts while a model waits for room.
 //
-// Whatever these rules say, an idle model goes only after its source has shown that it can send every
-// part (packing.Packer.CheckRepackable).
+// Time alone frees nothing. Whatever these rules say, an idle model or a retained image goes only after its
+// source has shown that it can send every part (packing.Packer.CheckRepackable).
 
 // worth says how much is lost with an image. Images are given up in this order.
 type worth int
 
 const (
-	// due is an image that goes even if there is room.
+	// due is an image that goes even if the registry has room.
 	due worth = iota
 	// spare is one that goes only for a model that then fits.
 	spare
-	// lastCopy is a spare image that its source cannot give again. Only that of an undo may go.
+	// lastCopy is a spare image that its source cannot give again. Only that of an undo may go: see candidate.mayBeLost.
 	lastCopy
 	// needed never goes.
 	needed
@@ -40,14 +41,13 @@ func (w worth) goes(isInTheWay bool) bool { return w == due || (w != needed && i
 func worthOfPresent(md *v1alpha1.ModelDistribution, o observed) worth {
 	request, image := md.Annotations[v1alpha1.IdleAnnotation], record.ImageOf(md)
 	isChanging := o.refresh != "" || !o.deleting.IsZero()
-	hasCommits := record.Pin(md.Spec.ModelSource.DeepCopy(), image.Revision)
 	switch {
 	case request == "", image.Revision == "", isChanging, whyNeverIdle(md) != "":
 		return needed
-	case o.packed == "", hasCommits, request == v1alpha1.IdleRoomNeeded:
+	case request == v1alpha1.IdleRoomNeeded:
 		return due
 	}
-	return spare // a bucket may be overwritten before the next Pod comes
+	return spare // the source may be down or overwritten when the next Pod comes
 }
 
 // whyNeverIdle returns what in the spec of md keeps it from being freed, or "".
@@ -73,10 +73,10 @@ func worthOfEarlier(earlier []v1alpha1.EarlierImage, i int, o observed, undoTime
 		return due
 	case isUndo(o.refresh), since == nil: // the next status has the time
 		return needed
-	case o.now.Before(since.Add(undoTime)):
-		return spare
+	case undoTime == 0:
+		return due
 	}
-	return due
+	return spare
 }
 
 // recordGoes reports whether the deletion of md ends its version in a registry, so that a new object gets
@@ -105,18 +105,22 @@ type imageKey struct {
 // candidate is an image in the built-in registry that no Pod needs.
 type candidate struct {
 	imageKey
-	md          *v1alpha1.ModelDistribution
-	image       v1alpha1.PackedImage
+	md    *v1alpha1.ModelDistribution
+	image v1alpha1.PackedImage
+	// retained is set for the image of a deleted object.
+	retained    *shoalv1alpha1.RetainedImage
 	worth       worth
 	unusedSince time.Time
 	// isChecked means that worth does not depend on a source that nobody has asked yet.
 	isChecked bool
+	// mayBeLost is set for the image of an undo whose time is over, or which the waiting refresh replaces anyway.
+	mayBeLost bool
 }
 
 // loseSource notes that the source cannot give the image again.
 func (c *candidate) loseSource() {
 	c.isChecked, c.worth = true, needed
-	if c.isEarlier {
+	if c.mayBeLost {
 		c.worth = lastCopy
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
@@ -64,6 +65,8 @@ type slot struct {
 
 func (s *slot) replica() string { return s.key.Namespace + "." + s.key.Name }
 
+func (s *slot) imageName() string { return retained.ImageName(s.object()) }
+
 // object returns what a person or the annotation would create.
 func (s *slot) object() *v1alpha1.ModelDistribution {
 	md := &v1alpha1.ModelDistribution{
@@ -86,11 +89,12 @@ type history struct {
 
 func newHistory(w *world, random *rand.Rand) *history {
 	h := &history{world: w, random: random, emphasis: map[string]int{}}
-	// A bucket's name has the last copies, and the version takes the others' room.
+	// A bucket's name has the last copies, and the versions take the others' room.
 	kinds := []modeluse.Kind{modeluse.S3, modeluse.HuggingFace}
 	h.addSlot(modeluse.S3, true)
 	h.addSlot(kinds[random.IntN(2)], true)
 	h.addSlot(kinds[random.IntN(2)], false)
+	h.addSlot(modeluse.S3, false)
 	h.addPod(h.slots[0], nil)
 	return h
 }
@@ -168,6 +172,7 @@ func (h *history) actions(s *slot, md *v1alpha1.ModelDistribution) []action {
 		{"edit the endpoint", 3, !s.isNamed && exists && isHub, func() { h.editEndpoint(s, md) }},
 		{"delete", 8, !s.isNamed && exists, func() { h.delete(s, md, v1alpha1.DeletionRetain) }},
 		{"delete with the policy Delete", 2, exists && !hasPods, func() { h.delete(s, md, v1alpha1.DeletionDelete) }},
+		{"delete the retained image", 3, md == nil && s.retained != "", func() { h.deleteImage(s) }},
 		{"the source gets new files", 3, true, func() { h.publish(o, h.newFiles(!s.isNamed)) }},
 		{"the source gets earlier files again", 2, true, func() { h.publish(o, o.had[h.random.IntN(len(o.had))]) }},
 		{"the same files are uploaded, or their history squashed", 3, true, func() { clear(o.commits); h.publish(o, o.present) }},
@@ -216,7 +221,16 @@ func (h *history) reconcile(by time.Time) bool {
 	time.Sleep(time.Until(at))
 	s := h.slots[slices.IndexFunc(h.slots, func(s *slot) bool { return s.key == r.NamespacedName })]
 	before, after := h.reconcileOnce(r)
+	if before != nil && (after == nil || before.Status.Digest != after.Status.Digest) {
+		h.retainedImage(s.imageName())
+	}
 	h.checkStep(s, before, after)
+	for _, other := range h.slots { // a retained image goes in the reconciliation of the model that needs its room
+		if other != s && other.retained != "" {
+			md := h.object(other.key)
+			h.checkStep(other, md, md)
+		}
+	}
 	h.mount(s, after)
 	return true
 }
@@ -303,9 +317,20 @@ func (h *history) delete(s *slot, md *v1alpha1.ModelDistribution, policy v1alpha
 	must(h.t, h.client.Delete(h.t.Context(), md))
 }
 
+func (h *history) deleteImage(s *slot) {
+	image := h.retainedImage(s.imageName())
+	image.Spec.Delete = true
+	must(h.t, h.client.Update(h.t.Context(), image))
+	s.retained, s.version = "", ""
+	left := h.retainedImage(s.imageName())
+	if h.checkStep(s, nil, nil); left != nil || len(s.stored) > 0 {
+		h.fail(s, "the image is not deleted: %+v", left)
+	}
+}
+
 func (h *history) loseEverything() {
 	h.loseCluster()
 	for _, s := range h.slots {
-		s.waitingPods = 0
+		s.waitingPods, s.isRecorded = 0, false
 	}
 }

@@ -1,14 +1,16 @@
 package hub
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/record"
 )
 
@@ -23,6 +25,10 @@ type promises struct {
 	stored []string
 	// version is the image that was last Ready, until somebody ends the version.
 	version string
+	// retained is the image that has outlasted its object, until another object has the tag.
+	// isRecorded means that the present cluster has seen that deletion.
+	retained   string
+	isRecorded bool
 	// mayMove means that a refresh or an undo was asked for since.
 	mayMove bool
 	// lastUsed is when an image was last the present one, or had a Pod.
@@ -37,6 +43,8 @@ type window struct {
 	// givenUp are the sizes of images that have gone for room, and arrived those of new ones.
 	givenUp, arrived []int64
 	freedOther       bool
+	// hasRepacked means that a refresh has packed the files of an earlier image. That takes room only until its end.
+	hasRepacked bool
 	// withoutLastCopy is the room that could have been made when a last copy went instead.
 	withoutLastCopy int64
 }
@@ -70,7 +78,14 @@ func (h *history) checkStep(s *slot, before, after *v1alpha1.ModelDistribution) 
 			h.checkFreed(s, before, after, image)
 		}
 	}
+	if before != nil && after != nil && after.Status.Digest != before.Status.Digest && slices.Contains(s.stored, after.Status.Digest) {
+		request := pendingRefresh(before)
+		h.hasRepacked = h.hasRepacked || request != "" && !isUndo(request)
+	}
 	s.stored = stored
+	if !slices.Contains(stored, s.retained) || after != nil && isPacked(after) && after.DeletionTimestamp.IsZero() {
+		s.retained = ""
+	}
 	if before != nil && after == nil {
 		h.noteDeletion(s, before)
 	}
@@ -85,7 +100,17 @@ func (h *history) checkFreed(s *slot, before, md *v1alpha1.ModelDistribution, im
 	if slices.Contains(h.cluster.pods[s.replica()], image) {
 		h.fail(s, "%v was freed under a Pod", f)
 	}
-	if md == nil || !md.DeletionTimestamp.IsZero() || md.Spec.ReplaceTag {
+	last := cmp.Or(md, before)
+	isReplaced := md != nil && md.Spec.ReplaceTag
+	switch {
+	case image == s.retained && !isReplaced && !h.canBeSent(f):
+		h.fail(s, "the retained %v was freed although no source can send it", f)
+	case image == s.retained && !isReplaced:
+		h.givenUp = append(h.givenUp, f.size())
+		return
+	case last != nil && !last.DeletionTimestamp.IsZero() && last.Spec.DeletionPolicy == v1alpha1.DeletionRetain && last.Status.Digest == image:
+		h.fail(s, "%v was deleted with its object, whose policy is Retain", f)
+	case md == nil || !md.DeletionTimestamp.IsZero() || isReplaced:
 		h.freedOther = true
 		return
 	}
@@ -94,9 +119,9 @@ func (h *history) checkFreed(s *slot, before, md *v1alpha1.ModelDistribution, im
 	case record.ImageOf(before).Digest != image && !isForUndo:
 		h.freedOther = true
 	case record.ImageOf(md).Digest != image:
-		if time.Since(s.lastUsed[image]) >= historyUndoTime-time.Second { // a status has whole seconds
-			h.freedOther = true
-			return
+		isOver := time.Since(s.lastUsed[image]) >= historyUndoTime-time.Second // a status has whole seconds
+		if !isOver && !o.canSend(f) && pendingRefresh(before) == "" && h.wasCalm {
+			h.fail(s, "%v was the last copy for an undo, and has gone for another model", f)
 		}
 		if h.givenUp = append(h.givenUp, f.size()); !o.canSend(f) && h.withoutLastCopy == 0 {
 			h.withoutLastCopy = h.room() + h.unusedBytes()
@@ -105,26 +130,37 @@ func (h *history) checkFreed(s *slot, before, md *v1alpha1.ModelDistribution, im
 		h.fail(s, "%v was freed although it is not idle", f)
 	case !o.canSend(f):
 		h.fail(s, "%v was freed although its source cannot send every part", f)
-	case o.commits == nil && idle == v1alpha1.IdleUnused:
+	case idle == v1alpha1.IdleUnused:
 		h.givenUp = append(h.givenUp, f.size())
 	default:
 		h.freedOther = true
 	}
 }
 
-// isRepackable reports whether the bucket of s can send an image. The hub may remember a failure for a while.
-func (h *history) isRepackable(s *slot, image string) bool {
-	o := h.originOf(s)
-	return o.commits == nil && o.canSend(s.images[image]) && time.Since(o.changedAt) > h.cfg.RecheckInterval+calmTime
+// canBeSent reports whether any source can send f. The endpoint of a slot may have changed since its deletion.
+func (h *history) canBeSent(f files) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(h.origins)), func(o *origin) bool { return o.canSend(f) })
 }
 
-// unusedBytes returns the size of the idle models that could be packed again.
+// isRepackable reports whether the source of s can send an image. The hub may remember a failure for a while.
+func (h *history) isRepackable(s *slot, image string) bool {
+	o, f := h.originOf(s), s.images[image]
+	hasLostCommit := o.commits != nil && len(o.commits) < len(o.had) // the hub then does not look for the same files
+	return o.canSend(f) && !hasLostCommit && time.Since(o.changedAt) > h.cfg.RecheckInterval+calmTime
+}
+
+// unusedBytes returns the size of the idle models and retained images that could be packed again.
 func (h *history) unusedBytes() (sum int64) {
 	for _, s := range h.slots {
-		md := h.object(s.key)
-		isIdle := md != nil && md.Annotations[v1alpha1.IdleAnnotation] != "" && pendingRefresh(md) == ""
-		if isIdle && h.isRepackable(s, md.Status.Digest) {
-			sum += s.images[md.Status.Digest].size()
+		image := ""
+		switch md := h.object(s.key); {
+		case md == nil && s.isRecorded:
+			image = s.retained
+		case md != nil && md.Annotations[v1alpha1.IdleAnnotation] != "" && pendingRefresh(md) == "":
+			image = md.Status.Digest
+		}
+		if h.isRepackable(s, image) {
+			sum += s.images[image].size()
 		}
 	}
 	return sum
@@ -136,6 +172,9 @@ func (h *history) noteDeletion(s *slot, md *v1alpha1.ModelDistribution) {
 	endsLoneRecord := !s.isNamed && !slices.Contains(s.stored, s.version)
 	if md.Spec.DeletionPolicy == v1alpha1.DeletionDelete && (hasHadImage || endsLoneRecord) {
 		s.version = ""
+	}
+	if md.Spec.DeletionPolicy == v1alpha1.DeletionRetain && slices.Contains(s.stored, md.Status.Digest) {
+		s.retained, s.isRecorded = md.Status.Digest, true
 	}
 }
 
@@ -156,12 +195,11 @@ func (h *history) checkFiles(s *slot, md *v1alpha1.ModelDistribution) {
 		return
 	}
 	isAsked := s.mayMove || md.Spec.ReplaceTag
-	isWarned := s.isNamed && strings.Contains(strings.Join(md.Status.Warnings, " "), "the files have changed")
 	switch {
 	case s.version == "" || s.version == image:
 	case f == was && !isAsked:
 		h.fail(s, "the same files have another digest")
-	case !isAsked && !isWarned:
+	case !isAsked:
 		h.fail(s, "its files have changed from %v to %v", was, f)
 	}
 	s.version, s.mayMove = image, pendingRefresh(md) != ""
@@ -174,6 +212,8 @@ func (h *history) checkCalm() {
 		if md := h.object(s.key); md != nil {
 			h.checkDelivered(s, md)
 			h.checkTidy(s, md)
+		} else if isListed := h.retainedImage(s.imageName()) != nil; isListed != h.hasTag(s.imageName()) {
+			h.fail(s, "it has no object and %d images, and is listed as retained: %t", len(s.stored), isListed)
 		}
 	}
 	if h.wasCalm && len(h.givenUp) > 0 { // otherwise the waiting model may have gone after the choice
@@ -192,12 +232,22 @@ func (h *history) checkDelivered(s *slot, md *v1alpha1.ModelDistribution) {
 	if s.version != "" && !md.Spec.ReplaceTag && !s.isNamed {
 		want = s.images[s.version]
 	}
+	canBeSent := !o.isArchived && o.present == want
 	if s.isNamed { // it may get any of its revisions
-		want.blocks = 2
+		resolved := apimeta.FindStatusCondition(md.Status.Conditions, v1alpha1.ConditionSourceResolved)
+		needsRefresh := resolved != nil && resolved.Reason == conditions.ReasonNeedsRefresh
+		if was, isKnown := s.images[record.ImageOf(md).Digest]; needsRefresh && isKnown && o.present == was && !o.isArchived {
+			h.fail(s, "it asks for a refresh, although its source has %v", was)
+		}
+		canBeSent, want.blocks = !o.isArchived && !needsRefresh, 2
 	}
-	canBeSent := !o.isArchived && (s.isNamed || o.present == want)
-	fits := want.size()+block/4 < h.room() && !h.hasReservations()
-	if canBeSent && fits && !isReady(md) && !isPacked(md) && md.Annotations[v1alpha1.IdleAnnotation] == "" {
+	if isReady(md) || isPacked(md) || md.Annotations[v1alpha1.IdleAnnotation] != "" {
+		return
+	}
+	if s.isNamed && slices.Contains(s.stored, record.ImageOf(md).Digest) {
+		h.fail(s, "it is not Ready, although the registry has its image")
+	}
+	if fits := want.size()+block/4 < h.room()+h.unusedBytes() && !h.hasReservations(); canBeSent && fits {
 		h.fail(s, "it is not Ready, although %v can be sent, and fits", want)
 	}
 }
@@ -214,8 +264,6 @@ func (h *history) checkTidy(s *slot, md *v1alpha1.ModelDistribution) {
 		case isPresent || hasPods || !isReady(md):
 		case !isForUndo, md.Status.Earlier[0].UnusedSince == nil:
 			h.fail(s, "%v is stored, although nobody needs it", s.images[image])
-		case time.Since(md.Status.Earlier[0].UnusedSince.Time) > historyUndoTime+time.Second:
-			h.fail(s, "%v is stored, although the time for an undo is over", s.images[image])
 		}
 	}
 }
@@ -224,6 +272,7 @@ func (h *history) checkTidy(s *slot, md *v1alpha1.ModelDistribution) {
 func (h *history) checkRoom() {
 	switch {
 	case h.hasReservations(): // the model fits, and its source does not send it
+	case h.hasRepacked:
 	case len(h.arrived) == 0:
 		h.t.Fatalf("images of %v bytes were given up, and no model has arrived", h.givenUp)
 	case len(h.arrived) != 1 || h.freedOther:

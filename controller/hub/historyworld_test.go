@@ -44,7 +44,6 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin/server"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/recent"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -289,7 +288,7 @@ func (w *world) nextSerial() int {
 func (w *world) loseCluster() {
 	scheme, kind := runtime.NewScheme(), &v1alpha1.ModelDistribution{}
 	scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Namespace{}, &corev1.ConfigMap{}, &corev1.ConfigMapList{})
-	must(w.t, v1alpha1.AddToScheme(scheme))
+	must(w.t, errors.Join(v1alpha1.AddToScheme(scheme), shoalv1alpha1.AddToScheme(scheme)))
 	system := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem, UID: types.UID(fmt.Sprint(w.nextSerial()))}}
 	uids := func(o client.Object) []string { return []string{string(o.GetUID())} }
 	apiServer := fake.NewClientBuilder().WithScheme(scheme).WithObjects(system).WithStatusSubresource(kind).
@@ -310,7 +309,7 @@ func (w *world) startHub(apiServer client.Client) {
 	h.cfg.setDefaults()
 	h.packer = &packing.Packer{Registries: registries.NewClient(nil, nil), OpenSource: w.open}
 	h.packer.Registries.BuiltIn = w.registry
-	h.lostSources = recent.New[imageKey, struct{}](h.cfg.RecheckInterval, maxLostSources)
+	h.createMemory()
 	h.builtIn.current.Store(&builtInState{enabled: true, answers: true})
 	h.queue.Store(new(workqueue.TypedRateLimitingInterface[ctrl.Request](&w.agenda)))
 	cancel := h.createOperations()
@@ -359,6 +358,24 @@ func (w *world) reconcileOnce(r ctrl.Request) (before, after *v1alpha1.ModelDist
 		w.enqueue(r, result.RequeueAfter)
 	}
 	return before, after
+}
+
+// retainedImage lets the hub look at an image, as its watches do. It returns the RetainedImage or nil.
+func (w *world) retainedImage(name string) *shoalv1alpha1.RetainedImage {
+	_, err := w.reconcileRetained(w.t.Context(), imageRequest(name))
+	must(w.t, err)
+	found, err := w.retainedAs(w.t.Context(), w.client, name)
+	if must(w.t, err); len(found) == 0 {
+		return nil
+	}
+	return found[0]
+}
+
+// hasTag reports whether the registry has an image under the name REPOSITORY:TAG.
+func (w *world) hasTag(name string) bool {
+	repository, tag, _ := strings.Cut(name, ":")
+	_, err := os.Stat(filepath.Join(w.dir, "docker/registry/v2/repositories", repository, "_manifests/tags", tag, "current/link"))
+	return err == nil
 }
 
 // tagged returns the manifests that have a tag in a repository.

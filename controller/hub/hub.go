@@ -21,6 +21,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/predicate"
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/packing"
@@ -59,7 +60,8 @@ type Config struct {
 	Drafts Drafts
 	// OnlyByName leaves all other ModelDistributions alone, because the cluster has another hub.
 	OnlyByName bool
-	// UndoTime is how long the image that a refresh has replaced stays after its last Pod, if there is room.
+	// UndoTime is how long after its last Pod the image that a refresh has replaced is safe from other models,
+	// if it is a last copy. With 0, no such image stays.
 	UndoTime time.Duration
 	// Signatures is the policy for the condition Signed. It may be nil.
 	Signatures *signature.Policy
@@ -135,6 +137,8 @@ type reconciler struct {
 	roomChoice roomChoice
 	// lostSources are the images whose sources have failed. A model that never fits must not ask them every minute.
 	lostSources *recent.Map[imageKey, struct{}]
+	// lostRetained are the RetainedImages that were deleted lately, by the names of their images.
+	lostRetained *recent.Map[string, *shoalv1alpha1.RetainedImage]
 
 	packs    *operations // by packKey
 	holds    *operations // "hold", "tidy", "idle" and "endpoint"
@@ -167,9 +171,9 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	cfg.setDefaults()
 	h := &reconciler{
 		cfg: cfg, client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), events: mgr.GetEventRecorder("shoal-hub"),
-		secrets:     &secretReader{Reader: mgr.GetAPIReader()},
-		lostSources: recent.New[imageKey, struct{}](cfg.RecheckInterval, maxLostSources),
+		secrets: &secretReader{Reader: mgr.GetAPIReader()},
 	}
+	h.createMemory()
 	if cfg.Clusters != nil {
 		h.clusters = cfg.Clusters
 	}
@@ -180,7 +184,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	h.packer.Registries.Roles, h.packer.Registries.Fleet = cfg.Roles, cfg.Fleet
 	if cfg.BuiltIn != nil {
 		h.packer.Registries.BuiltIn, h.builtIn.cfg, h.builtIn.changed = cfg.BuiltIn.Client, cfg.BuiltIn, h.requeueBuiltInUsers
-		if err := mgr.Add(&h.builtIn); err != nil {
+		if err := errors.Join(mgr.Add(&h.builtIn), h.addRetainedLoop(mgr)); err != nil {
 			return err
 		}
 	}
@@ -206,6 +210,12 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		}
 	}
 	return h.addController(mgr)
+}
+
+func (h *reconciler) createMemory() {
+	const most = 4096
+	h.lostSources = recent.New[imageKey, struct{}](h.cfg.RecheckInterval, most)
+	h.lostRetained = recent.New[string, *shoalv1alpha1.RetainedImage](h.cfg.RecheckInterval, most)
 }
 
 // addOperations creates the operations, which end when the manager stops.

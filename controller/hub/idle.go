@@ -17,14 +17,15 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 )
 
-// Package byname gives a model without Pods the IdleAnnotation. If freeing.go agrees, the hub frees its room (ADR 42):
+// Package byname gives a model without Pods the IdleAnnotation. If something needs its room, the hub frees it (ADR 42):
 //
 //  1. It checks that the source can still send every part.
 //  2. One write of the status moves the image from status.digest to status.recorded.
 //  3. The ModelReplica goes, and with it the claim and the copies on nodes.
 //  4. The hub checks the source again, saves record and signatures, and deletes the tags.
 //
-// The annotation can go at any step. The object then gets its image back (adopt.go).
+// The annotation can go at any step. The object then gets its image back (adopt.go). If only the
+// need for room goes, step 4 waits for the next one.
 
 const idleOperation = "idle"
 
@@ -32,6 +33,8 @@ const idleOperation = "idle"
 type observedIdle struct {
 	// wanted means that the hub should free it, begun that step 2 is done, and freed that all are.
 	wanted, begun, freed bool
+	// sleeps means that it is past step 2 and could be freed, whether or not that is wanted now.
+	sleeps bool
 	// obstacle is why it is not freed, or "".
 	obstacle string
 }
@@ -39,7 +42,8 @@ type observedIdle struct {
 // idleResult is the result of the operation for steps 1 and 4.
 type idleResult struct {
 	image v1alpha1.PackedImage
-	freed bool
+	// isSpared means that step 4 has found the image, and that nothing needs its room.
+	freed, isSpared bool
 	// sourceErr is no error of the operation, which would ask a lost source every minute.
 	sourceErr error
 }
@@ -54,7 +58,9 @@ func (o *observed) observeIdle(md *v1alpha1.ModelDistribution, op operationState
 		return
 	}
 	idle.begun, idle.obstacle = o.packed == "", whyNeverIdle(md)
-	idle.wanted = worthOfPresent(md, *o).goes(o.inTheWay[imageKey{md.UID, image.Digest, false}])
+	worth := worthOfPresent(md, *o)
+	idle.wanted = worth.goes(o.inTheWay[imageKey{md.UID, image.Digest, false}])
+	idle.sleeps = idle.begun && worth != needed
 	result, _ := op.Result.(idleResult)
 	switch {
 	case !idle.wanted:
@@ -68,7 +74,7 @@ func (o *observed) observeIdle(md *v1alpha1.ModelDistribution, op operationState
 	if !idle.begun {
 		return
 	}
-	idle.freed = result.freed || md.Status.Phase == v1alpha1.PhaseIdle
+	idle.freed = result.freed || (md.Status.Phase == v1alpha1.PhaseIdle && !result.isSpared)
 	o.clusters = slices.DeleteFunc(o.clusters, func(c observedCluster) bool { return !c.hasReplica })
 	for i := range o.clusters {
 		o.clusters[i].chosen = false
@@ -85,27 +91,27 @@ func (h *reconciler) startIdling(md *v1alpha1.ModelDistribution, o observed) {
 	work := func(ctx context.Context, _ func(packing.Progress)) (any, error) {
 		result := idleResult{image: record.ImageOf(md)}
 		err := h.withStore(ctx, md, onlyLocation(md), func(s record.Store) error {
-			return h.freeIdle(ctx, md, s, &result)
+			return h.freeIdle(ctx, md, s, o.idle.wanted, &result)
 		})
 		return result, err
 	}
-	input := fmt.Sprint(o.idle.begun, record.Of(md), sources.SecretName(&md.Spec.ModelSource))
+	input := fmt.Sprint(o.idle.begun, o.idle.wanted, record.Of(md), sources.SecretName(&md.Spec.ModelSource))
 	h.holds.ensureStarted(operationKey{md.UID, idleOperation}, input, h.rereadSecretsOnError(md.Namespace, work))
 }
 
-func (h *reconciler) freeIdle(ctx context.Context, md *v1alpha1.ModelDistribution, s record.Store, result *idleResult) error {
+func (h *reconciler) freeIdle(ctx context.Context, md *v1alpha1.ModelDistribution, s record.Store, isWanted bool, result *idleResult) error {
 	image, task := result.image, packing.NewTask(md, onlyLocation(md))
 	isStored, err := s.Has(ctx, image.Digest)
 	if err != nil {
 		return err
 	}
-	if isStored {
+	if result.isSpared = isStored && !isWanted; isStored && isWanted {
 		result.sourceErr = h.packer.CheckRepackable(ctx, task, image)
 	}
 	if isPacked(md) {
 		return nil
 	}
-	if _, err := h.writeRecord(ctx, md, task.To); err != nil || result.sourceErr != nil {
+	if _, err := h.writeRecord(ctx, md, task.To); err != nil || result.sourceErr != nil || result.isSpared {
 		return err
 	}
 	if isStored {

@@ -11,8 +11,10 @@ import (
 	"testing"
 
 	"github.com/opencontainers/go-digest"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/registryserver"
@@ -30,13 +32,34 @@ func (s *site) signedName() *v1alpha1.ModelDistribution {
 	return md
 }
 
-func (s *site) frees(md *v1alpha1.ModelDistribution, why string) {
+// frees lets md's namespace need its room.
+func (s *site) frees(md *v1alpha1.ModelDistribution) {
 	s.t.Helper()
-	image := md.Status.Digest
-	if s.annotate(md, v1alpha1.IdleAnnotation, why); md.Status.Phase != v1alpha1.PhaseIdle || md.Status.Bytes != 0 {
+	s.annotate(md, v1alpha1.IdleAnnotation, v1alpha1.IdleRoomNeeded)
+	s.isFreed(md)
+}
+
+func (s *site) isFreed(md *v1alpha1.ModelDistribution) {
+	s.t.Helper()
+	if md.Status.Phase != v1alpha1.PhaseIdle || md.Status.Bytes != 0 {
 		s.t.Fatalf("%+v", md.Status)
 	}
-	s.stores(md, image, false)
+	if image := md.Status.Recorded.Digest; image != "" {
+		s.stores(md, image, false)
+	}
+}
+
+// needsRefresh checks that Pods wait for the lost files of a revision, until a person asks for the present one.
+func (s *site) needsRefresh(md *v1alpha1.ModelDistribution, lost, present string) {
+	s.t.Helper()
+	s.restart()
+	s.settle(md)
+	s.refuses(md, "run shoal refresh --namespace prod "+md.Name+". The revision was "+lost)
+	if c := apimeta.FindStatusCondition(md.Status.Conditions, v1alpha1.ConditionSourceResolved); c.Reason != conditions.ReasonNeedsRefresh {
+		s.t.Fatalf("%+v", c)
+	}
+	s.annotate(md, v1alpha1.RefreshAnnotation, "after "+lost)
+	s.has(md, present, "")
 }
 
 func (s *site) wakes(md *v1alpha1.ModelDistribution) { s.annotate(md, v1alpha1.IdleAnnotation, "") }
@@ -46,7 +69,7 @@ func TestIdleModel(t *testing.T) {
 	first := s.commit("a")
 	md := s.signedName()
 	s.commit("b")
-	s.frees(md, v1alpha1.IdleUnused)
+	s.frees(md)
 	s.restart()
 	s.settle(md)
 	s.source.Restrict(siteModel, modelhubtest.Gated) // that is no reason for other files
@@ -57,17 +80,42 @@ func TestIdleModel(t *testing.T) {
 	s.has(md, first, "")
 	s.hasSignatures(md, first, 2)
 
-	s.frees(md, v1alpha1.IdleUnused)
+	s.frees(md)
 	s.loseCluster()
 	md = s.apply(s.named(modeluse.HuggingFace))
 	s.hasSignatures(md, first, 2)
 
-	s.frees(md, v1alpha1.IdleUnused)
-	s.source.Squash(siteModel)
+	s.frees(md)
+	present := s.source.Squash(siteModel)
 	s.wakes(md)
-	s.has(md, md.Status.Revision, "the files have changed: the source no longer has those of the revision "+first)
-	s.frees(md, v1alpha1.IdleUnused)
+	s.needsRefresh(md, first, present)
+
+	image := md.Status.Digest
+	s.frees(md)
+	present = s.source.Squash(siteModel) // the files stay the same
+	if s.wakes(md); md.Status.Digest != image {
+		t.Errorf("want the image %s: %+v", image, md.Status)
+	}
+	s.has(md, present, "")
+	s.frees(md)
 	s.leavesNothing(md)
+}
+
+// TestTimeFreesNoImage: a workload scales from zero while its source is down, also after a restore.
+func TestTimeFreesNoImage(t *testing.T) {
+	s := newSite(t)
+	first := s.commit("a")
+	md := s.apply(s.named(modeluse.HuggingFace))
+	s.annotate(md, v1alpha1.IdleAnnotation, v1alpha1.IdleUnused)
+	s.has(md, first, "")
+	s.loseCluster()
+	md.Spec.MaxBytes = new(int64) // without a Pod, it gets no room
+	restored := s.apply(md)
+	s.stores(restored, md.Status.Digest, true)
+	s.source.Restrict(siteModel, modelhubtest.Private)
+	restored.Spec.MaxBytes = nil
+	s.wakes(restored)
+	s.has(restored, first, "its source cannot be read")
 }
 
 // TestPodAtEachIdleStep: a Pod arrives, and the hub restarts, while the model is being freed.
@@ -79,7 +127,7 @@ func TestPodAtEachIdleStep(t *testing.T) {
 			first := s.commit("a")
 			md := s.signedName()
 			s.commit("b")
-			md.Annotations[v1alpha1.IdleAnnotation] = v1alpha1.IdleUnused
+			md.Annotations[v1alpha1.IdleAnnotation] = v1alpha1.IdleRoomNeeded
 			must(t, s.client.Update(t.Context(), md))
 			for range steps {
 				s.step(md)
@@ -166,14 +214,14 @@ func TestDamagedSourceImageKeepsImage(t *testing.T) {
 		hex := part.Digest.Encoded()
 		file := filepath.Join(dir, "docker/registry/v2/blobs/sha256", hex[:2], hex, "data")
 		must(t, os.Rename(file, file+".lost"))
-		if s.annotate(md, v1alpha1.IdleAnnotation, v1alpha1.IdleUnused); !strings.Contains(md.Status.NotFreed, "its source has lost") {
+		if s.annotate(md, v1alpha1.IdleAnnotation, v1alpha1.IdleRoomNeeded); !strings.Contains(md.Status.NotFreed, "its source has lost") {
 			t.Fatalf("without the %s: %+v", part.MediaType, md.Status)
 		}
 		s.wakes(md)
 		s.has(md, root.Digest.String(), "")
 		must(t, os.Rename(file+".lost", file))
 	}
-	s.frees(md, v1alpha1.IdleUnused)
+	s.frees(md)
 }
 
 func TestIdleBucket(t *testing.T) {
@@ -182,7 +230,7 @@ func TestIdleBucket(t *testing.T) {
 	md, first := s.apply(s.named(modeluse.S3)), s.bucket.Revision()
 	s.annotate(md, v1alpha1.IdleAnnotation, v1alpha1.IdleUnused)
 	s.has(md, first, "")
-	s.frees(md, v1alpha1.IdleRoomNeeded)
+	s.frees(md)
 	s.wakes(md)
 	s.has(md, first, "")
 
@@ -191,15 +239,17 @@ func TestIdleBucket(t *testing.T) {
 	other.Namespace = "other"
 	s.annotate(md, v1alpha1.IdleAnnotation, v1alpha1.IdleUnused)
 	s.refuses(s.apply(other), "there is room for")
-	s.frees(md, v1alpha1.IdleUnused)
+	s.settle(md)
+	s.isFreed(md)
 	s.leaveRoom(1 << 30)
 
 	s.commit("b")
 	s.wakes(md)
 	second := s.bucket.Revision()
+	s.needsRefresh(md, first, second)
 	s.commit("c")
 	s.annotate(md, v1alpha1.IdleAnnotation, v1alpha1.IdleRoomNeeded)
-	s.has(md, second, "the files have changed")
+	s.has(md, second, "")
 }
 
 // TestRefreshWhileIdle: the name moves at once, and nothing is packed before the next Pod.
@@ -207,7 +257,7 @@ func TestRefreshWhileIdle(t *testing.T) {
 	s := newSite(t)
 	first := s.commit("a")
 	md := s.signedName()
-	s.frees(md, v1alpha1.IdleUnused)
+	s.frees(md)
 	second := s.commit("b")
 	for _, step := range [][2]string{{"1", second}, {"undo-2", first}, {"3", second}} {
 		if s.annotate(md, v1alpha1.RefreshAnnotation, step[0]); md.Status.Revision != step[1] || md.Status.Phase != v1alpha1.PhaseIdle {

@@ -22,7 +22,7 @@ type packResult struct {
 	// warnings come before those of the packing.
 	warnings []string
 
-	// found is the record of an earlier object. If it is set, nothing was packed.
+	// found is the record of an earlier object, or of a draft whose files are gone. If it is set, nothing was packed.
 	found *record.Record
 	// next is the revision to which an idle model has moved. If it is set, nothing was packed.
 	next *v1alpha1.PackedImage

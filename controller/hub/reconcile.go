@@ -93,13 +93,15 @@ func (h *reconciler) warn(md *v1alpha1.ModelDistribution, reason, action, messag
 	h.events.Eventf(md, nil, corev1.EventTypeWarning, reason, action, "%s", conditions.Shorten(message))
 }
 
-// reportLeftovers says what stays when md is released. It also logs this, because a namespace that is being deleted
+// reportLeftover says what stays when md is released. It also logs this, because a namespace that is being deleted
 // accepts no events.
+func (h *reconciler) reportLeftover(ctx context.Context, md *v1alpha1.ModelDistribution, reason, message string) {
+	h.warn(md, reason, "Delete", message)
+	h.cfg.Log.WarnContext(ctx, "a deleted ModelDistribution leaves something behind", "model", replicaName(md), "what", message)
+}
+
 func (h *reconciler) reportLeftovers(ctx context.Context, md *v1alpha1.ModelDistribution, o observed, todo actions) {
-	report := func(reason, message string) {
-		h.warn(md, reason, "Delete", message)
-		h.cfg.Log.WarnContext(ctx, "a deleted ModelDistribution leaves something behind", "model", replicaName(md), "what", message)
-	}
+	report := func(reason, message string) { h.reportLeftover(ctx, md, reason, message) }
 	if len(todo.inUse) > 0 {
 		report("StillInUse", fmt.Sprintf("Pods still use the model in %s. The ModelReplica %s names them, and stays with its claims until they have ended",
 			conditions.FirstOf(todo.inUse, ", "), replicaName(md)))
@@ -107,10 +109,6 @@ func (h *reconciler) reportLeftovers(ctx context.Context, md *v1alpha1.ModelDist
 	if len(todo.giveUp) > 0 {
 		report("ClusterGivenUp", fmt.Sprintf("the ModelReplica %s could not be deleted within %s. The hub keeps trying, in: %s",
 			replicaName(md), giveUpAfter, strings.Join(todo.giveUp, ", ")))
-	}
-	if retainsUpload(&md.Spec, o) {
-		report("ImageRetained", fmt.Sprintf("%s stays in the built-in registry. To free its space, apply this object again with "+
-			"deletionPolicy: Delete, and delete it", o.builtIn.location.Reference()))
 	}
 	if todo.keepImages {
 		report("ImagesGivenUp", fmt.Sprintf("these tags could not be deleted within %s, so delete them in the registry: %v", giveUpAfter, o.imageDeletion.Err))
@@ -156,11 +154,6 @@ func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed, st
 	}
 	if end := o.deleting.Add(giveUpAfter); !o.deleting.IsZero() && end.After(o.now) {
 		atLatest(end.Add(time.Second))
-	}
-	for _, e := range md.Status.Earlier {
-		if e.UnusedSince != nil && e.UnusedSince.Add(h.cfg.UndoTime).After(o.now) {
-			atLatest(e.UnusedSince.Add(h.cfg.UndoTime))
-		}
 	}
 	atLatest(o.packing.Next)
 	for i, r := range o.registries {

@@ -56,7 +56,8 @@ func (r packRun) refresh(ctx context.Context, status *v1alpha1.ModelDistribution
 		return r.refreshImage(ctx, v1alpha1.PackedImage{Revision: status.Revision, Digest: status.Digest, PackingRules: status.PackingRules})
 	}
 	next, err := r.packer.NextImage(ctx, r.task())
-	if packing.IsSameChoice(next, *status.Recorded) {
+	// For a model that Pods wait for, the recorded digest may be just what the source no longer gives.
+	if r.o.idle.begun && packing.IsSameChoice(next, *status.Recorded) {
 		next = *status.Recorded
 	}
 	return packResult{next: &next}, err
@@ -100,7 +101,7 @@ func (r packRun) undo(ctx context.Context, to v1alpha1.EarlierImage) (result pac
 		}
 		return packResult{next: &to.PackedImage}, err
 	}
-	result, _, err = r.bringBack(ctx, to.PackedImage, r.findRevision)
+	result, _, err = r.bringBack(ctx, to.PackedImage)
 	if err == nil && !result.is(to.PackedImage) {
 		err = packing.ErrSourceDiffers
 	}
@@ -184,7 +185,7 @@ func (h *reconciler) startHolding(md *v1alpha1.ModelDistribution, o observed) {
 	if canWrite := o.builtIn.answers || isInFleet(md); canWrite && followsSource(md) && o.deleting.IsZero() {
 		isPastRefresh := md.Status.Refreshed != "" && !needsHold(o)
 		wanted[holdOperation] = o.refresh != "" || isPastRefresh
-		wanted[tidyOperation], wanted[idleOperation] = len(md.Status.Earlier) > 0, o.idle.wanted
+		wanted[tidyOperation], wanted[idleOperation] = len(md.Status.Earlier) > 0, o.idle.wanted || o.idle.sleeps
 	}
 	h.holds.cancelUnwanted(md.UID, func(name string) bool { return wanted[name] })
 	if wanted[holdOperation] {

@@ -2,6 +2,7 @@ package hub
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,7 +23,8 @@ import (
 
 // After each refusal for lack of room, the hub asks the built-in registry what the model lacks, and what
 // the unused images would give. chooseForRoom decides. Each chosen image is then freed by the
-// reconciliation of its own object, which checks again that no Pod needs it.
+// reconciliation of its own object, which checks again that no Pod needs it. A retained image goes at once.
+// The hub does not see the refusal of an upload, so shoal distribute reports that in builtin.RoomAnnotation.
 
 const (
 	roomOperation = "room"
@@ -30,8 +32,8 @@ const (
 	choiceTime = 2 * maxRetryDelay
 	// roomTimeout limits the registry's answer, and the check of one source.
 	roomTimeout = 5 * time.Minute
-	// maxLostSources limits reconciler.lostSources.
-	maxLostSources = 4096
+	// maxRoomTries is how often the search for room fails before an upload hears that none comes.
+	maxRoomTries = 6
 )
 
 // roomChoice has the images that are in the way of a model. It serves one model at a time, because two
@@ -86,25 +88,29 @@ func lacksRoom(err error) bool {
 	return err != nil && strings.Contains(err.Error(), builtin.NoRoomAdvice)
 }
 
-// refusedForRoom returns the operation of an object that the built-in registry has refused.
-func refusedForRoom(o observed) (_ operationState, ok bool) {
-	if lacksRoom(o.packing.Err) {
-		return o.packing, true
+// lastRefusal returns a text that differs for each refusal of an object's image by the built-in registry.
+// It is "" if the object does not wait for room.
+func lastRefusal(o observed) string {
+	isTarget := slices.ContainsFunc(o.locations, func(l registries.Location) bool { return l.Host == builtin.Host })
+	switch {
+	case o.builtIn.roomRequest != "" || !isTarget:
+		return o.builtIn.roomRequest
+	case lacksRoom(o.packing.Err):
+		return o.packing.Next.String()
 	}
 	for _, r := range o.registries {
 		if lacksRoom(r.copy.Err) {
-			return r.copy, true
+			return r.copy.Next.String()
 		}
 	}
-	return operationState{}, false
+	return ""
 }
 
 // startMakingRoom chooses images once after each refusal, and withdraws the choice when md no longer waits.
 func (h *reconciler) startMakingRoom(md *v1alpha1.ModelDistribution, o observed) {
-	refused, isRefused := refusedForRoom(o)
-	i := slices.IndexFunc(o.locations, func(l registries.Location) bool { return l.Host == builtin.Host })
-	hasStopped := md.Spec.Paused || !o.deleting.IsZero() || o.idle.wanted
-	if !isRefused || i < 0 || hasStopped {
+	refusal := lastRefusal(o)
+	isPaused := md.Spec.Paused && o.builtIn.roomRequest == "" // an upload does not pause
+	if refusal == "" || isPaused || !o.deleting.IsZero() || o.idle.wanted || o.idle.sleeps {
 		h.rooms.cancelUnwanted(md.UID, func(string) bool { return false })
 		h.roomChoice.withdraw(md.UID)
 		return
@@ -113,49 +119,76 @@ func (h *reconciler) startMakingRoom(md *v1alpha1.ModelDistribution, o observed)
 	if h.rooms.state(key).Running { // a new input would cancel it
 		return
 	}
-	h.rooms.ensureStarted(key, refused.Next.String(), func(ctx context.Context, _ func(packing.Progress)) (any, error) {
-		err := h.makeRoom(ctx, md.UID, o.locations[i])
+	at := o.builtIn.location
+	if i := slices.IndexFunc(o.locations, func(l registries.Location) bool { return l.Host == builtin.Host }); i >= 0 && !o.builtIn.isUpload {
+		at = o.locations[i]
+	}
+	h.rooms.ensureStarted(key, refusal, func(ctx context.Context, _ func(packing.Progress)) (any, error) {
+		mayFit, err := h.makeRoom(ctx, md, at)
 		if err != nil && ctx.Err() == nil {
-			h.cfg.Log.WarnContext(ctx, "cannot find out whether unused images would make room", "model", replicaName(md), "error", err)
+			h.cfg.Log.WarnContext(ctx, "cannot make room with unused images", "model", replicaName(md), "error", err)
 		}
-		return nil, err
+		return v1alpha1.UploadRoom{Request: refusal, MayFit: mayFit}, err
 	})
 }
 
-// makeRoom chooses the images that go for the model whose place is `at`, and tells their objects.
-func (h *reconciler) makeRoom(ctx context.Context, waiter types.UID, at registries.Location) error {
-	if h.roomChoice.servesOther(waiter, time.Now()) {
+// answerRoomRequest returns status.upload.room.
+func answerRoomRequest(b observedBuiltIn) *v1alpha1.UploadRoom {
+	answer, _ := b.room.Result.(v1alpha1.UploadRoom)
+	switch {
+	case b.roomRequest == "":
 		return nil
+	case answer.Request == b.roomRequest:
+		return &answer
+	case b.room.Tries >= maxRoomTries:
+		return &v1alpha1.UploadRoom{Request: b.roomRequest}
 	}
-	all, err := h.findCandidates(ctx)
+	return nil
+}
+
+// makeRoom chooses the images that go for the model whose place is `at`, and tells their objects.
+// It reports whether another try of that model may succeed soon.
+func (h *reconciler) makeRoom(ctx context.Context, waiter *v1alpha1.ModelDistribution, at registries.Location) (mayFit bool, _ error) {
+	if h.roomChoice.servesOther(waiter.UID, time.Now()) {
+		return true, nil
+	}
+	all, err := h.findCandidates(ctx, waiter)
 	if err != nil {
-		return err
+		return false, err
 	}
 	room, err := h.askForRoom(ctx, at, all)
 	if err != nil {
-		return err
+		return false, err
 	}
 	chosen := chooseForRoom(all, room)
 	for h.checkSources(ctx, all, chosen) {
 		chosen = chooseForRoom(all, room)
 	}
 	going := firstToGo(all, chosen)
-	if err := h.roomChoice.set(ctx, waiter, going); err != nil {
-		return err
+	if err := h.roomChoice.set(ctx, waiter.UID, going); err != nil {
+		return false, err
 	}
 	for _, c := range going {
+		if c.retained != nil {
+			err = errors.Join(err, h.freeRetained(ctx, c.retained, waiter))
+			continue
+		}
 		if c.worth == lastCopy {
-			h.warn(c.md, "UndoImageFreed", "Reconcile", fmt.Sprintf("another model needs room in the built-in registry, so the image of "+
-				"the revision %s is freed before byName.undoTime has passed. Its source cannot give it again now", c.image.Revision))
+			h.warn(c.md, "UndoImageFreed", "Reconcile", fmt.Sprintf("a model needs room in the built-in registry, so the image of "+
+				"the earlier revision %s is freed. Its source cannot give it again now", c.image.Revision))
 		}
 		h.enqueue(ctrl.Request{NamespacedName: client.ObjectKeyFromObject(c.md)}, 0)
 	}
-	return nil
+	return len(going) > 0 || room.Lacks == 0, err
 }
 
 // findCandidates returns the images of the built-in registry that no Pod needs.
-func (h *reconciler) findCandidates(ctx context.Context) (found []candidate, _ error) {
+func (h *reconciler) findCandidates(ctx context.Context, waiter *v1alpha1.ModelDistribution) ([]candidate, error) {
 	all, err := h.listDistributions(ctx)
+	if err != nil {
+		return nil, err
+	}
+	found, err := h.retainedCandidates(ctx, waiter, all)
 	if err != nil {
 		return nil, err
 	}
@@ -173,6 +206,10 @@ func (h *reconciler) findCandidates(ctx context.Context) (found []candidate, _ e
 		found = append(found, h.candidatesOf(md, o, all)...)
 	}
 	for i, c := range found {
+		if c.isEarlier {
+			isRefreshed := c.uid == waiter.UID && pendingRefresh(waiter) != ""
+			found[i].mayBeLost = isRefreshed || time.Since(c.unusedSince) >= h.cfg.UndoTime
+		}
 		if _, _, isLost := h.lostSources.Get(c.imageKey, time.Now()); isLost && !c.isChecked {
 			found[i].loseSource()
 		}
@@ -201,9 +238,6 @@ func (h *reconciler) candidatesOf(md *v1alpha1.ModelDistribution, o observed, al
 }
 
 func (h *reconciler) askForRoom(ctx context.Context, at registries.Location, all []candidate) (builtin.RoomAnswer, error) {
-	if len(all) == 0 {
-		return builtin.RoomAnswer{}, nil
-	}
 	question := builtin.RoomQuestion{Repository: at.Repository, Tag: at.Tag}
 	for _, c := range all {
 		own := onlyLocation(c.md)
@@ -222,9 +256,7 @@ func (h *reconciler) checkSources(ctx context.Context, all []candidate, chosen [
 		if c.isChecked {
 			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, roomTimeout)
-		err := h.packer.CheckRepackable(limited, packing.NewTask(c.md, onlyLocation(c.md)), c.image)
-		cancel()
+		err := h.checkSource(ctx, *c)
 		if ctx.Err() != nil {
 			return false
 		}
@@ -236,4 +268,13 @@ func (h *reconciler) checkSources(ctx context.Context, all []candidate, chosen [
 		}
 	}
 	return changed
+}
+
+func (h *reconciler) checkSource(ctx context.Context, c candidate) error {
+	if c.retained != nil {
+		return h.recheckRetained(ctx, c.retained)
+	}
+	ctx, cancel := context.WithTimeout(ctx, roomTimeout)
+	defer cancel()
+	return h.packer.CheckRepackable(ctx, packing.NewTask(c.md, onlyLocation(c.md)), c.image)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/events"
@@ -80,7 +81,7 @@ func TestRoomForWaitingModel(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t)
 			recorder := events.NewFakeRecorder(1000)
-			s.events = recorder
+			s.events, s.cfg.UndoTime = recorder, time.Nanosecond
 			undo, small, large := s.overwritten("undo", 4), s.unused("small", 1), s.unused("large", 3)
 			s.annotate(large, modeluse.UnusedAnnotation, "2027-01-01T00:00:00Z")
 			fits, freed := s.competes(c.units, small, large, undo)
@@ -106,6 +107,7 @@ func TestNothingGoesInVain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSite(t)
+			s.cfg.UndoTime = time.Nanosecond
 			undo, unused := s.overwritten("old", 2), s.unused("unused", 2)
 			spoil(s)
 			if fits, freed := s.competes(4, undo, unused); fits || freed != nil {
@@ -119,11 +121,24 @@ func TestNothingGoesInVain(t *testing.T) {
 	}
 }
 
+// TestLastCopyForUndo: within its time, it makes room only for the refresh that would replace it anyway.
+func TestLastCopyForUndo(t *testing.T) {
+	s := newSite(t)
+	md := s.overwritten("old", 2)
+	if fits, freed := s.competes(2, md); fits || freed != nil {
+		t.Fatalf("another namespace's model fits: %t, without %q", fits, freed)
+	}
+	next := folderOf("third", 2)
+	s.folders["old"] = next
+	s.annotate(md, v1alpha1.RefreshAnnotation, "2")
+	s.has(md, next.Revision(), "")
+}
+
 // TestNamespaceLimitKeepsUndoImage: that image counts against no limit, so freeing it would not help.
 func TestNamespaceLimitKeepsUndoImage(t *testing.T) {
 	s := newSite(t)
 	md := s.overwritten("old", 1)
-	s.frees(md, v1alpha1.IdleRoomNeeded)
+	s.frees(md)
 	s.stores(md, md.Status.Earlier[0].Digest, true)
 }
 

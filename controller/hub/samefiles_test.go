@@ -97,8 +97,7 @@ func (s *site) loseImage(md *v1alpha1.ModelDistribution, alsoRecord bool) {
 func TestSameFilesUploadedAgain(t *testing.T) {
 	for name, again := range map[string]func(*site, *v1alpha1.ModelDistribution) *v1alpha1.ModelDistribution{
 		"deleted and applied again": func(s *site, md *v1alpha1.ModelDistribution) *v1alpha1.ModelDistribution {
-			s.delete(md)
-			s.stores(md, md.Status.Digest, false)
+			s.deleteAndLose(md)
 			return s.apply(s.version(modeluse.S3))
 		},
 		"restored from a backup": func(s *site, md *v1alpha1.ModelDistribution) *v1alpha1.ModelDistribution {
@@ -132,8 +131,7 @@ func TestManyFilesUploadedAgain(t *testing.T) {
 	if r := record.Annotated(before); r == nil || len(r.Contents) > 0 {
 		t.Fatalf("%.300s", before.Annotations[v1alpha1.RecordAnnotation])
 	}
-	s.delete(before)
-	s.stores(before, before.Status.Digest, false)
+	s.deleteAndLose(before)
 	s.upload(shards("a", 3000))
 	s.isSameAs(s.apply(s.version(modeluse.S3)), before)
 }
@@ -153,7 +151,7 @@ func TestNameUploadedAgain(t *testing.T) {
 	}
 
 	s.upload(shards("a", 3))
-	s.frees(md, v1alpha1.IdleRoomNeeded)
+	s.frees(md)
 	s.upload(shards("a", 3))
 	s.wakes(md)
 	s.isSameAs(md, before)
@@ -178,8 +176,7 @@ func TestSquashedHistory(t *testing.T) {
 	s.restart()
 	s.settle(md)
 	s.isSameAs(md, before)
-	s.delete(md)
-	s.stores(md, md.Status.Digest, false)
+	s.deleteAndLose(md)
 	s.isSameAs(s.apply(s.version(modeluse.HuggingFace)), before)
 }
 
@@ -188,8 +185,7 @@ func TestOtherFilesOfSameSize(t *testing.T) {
 	s := newSite(t)
 	s.upload(shards("a", 40))
 	md := s.apply(s.version(modeluse.S3))
-	s.delete(md)
-	s.stores(md, md.Status.Digest, false)
+	s.deleteAndLose(md)
 	other, stored := s.upload(shards("b", 40)), s.stored()
 	s.refuses(s.apply(s.version(modeluse.S3)), `.bin" differs`)
 	if opened := other.opened.Load(); opened > 8 || s.stored() != stored {

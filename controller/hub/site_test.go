@@ -23,6 +23,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/packing"
@@ -30,7 +31,6 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin/server"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/recent"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
@@ -102,7 +102,7 @@ func (s *site) leaveRoom(bytes int64) { s.capacity.Store(s.stored() + bytes) }
 // loseCluster continues with an empty one.
 func (s *site) loseCluster() {
 	scheme, kind := runtime.NewScheme(), &v1alpha1.ModelDistribution{}
-	must(s.t, errors.Join(v1alpha1.AddToScheme(scheme), corev1.AddToScheme(scheme)))
+	must(s.t, errors.Join(v1alpha1.AddToScheme(scheme), shoalv1alpha1.AddToScheme(scheme), corev1.AddToScheme(scheme)))
 	system := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem, UID: types.UID(rand.Text())}}
 	s.client = fake.NewClientBuilder().WithScheme(scheme).WithObjects(system).
 		WithIndex(kind, imageIndex, imageKeys).WithStatusSubresource(kind).Build()
@@ -111,7 +111,7 @@ func (s *site) loseCluster() {
 
 func (s *site) restart() {
 	s.reconciler = &reconciler{cfg: s.cfg, packer: s.packer, client: s.client, apiServer: s.client, events: &events.FakeRecorder{}}
-	s.lostSources = recent.New[imageKey, struct{}](s.cfg.RecheckInterval, maxLostSources)
+	s.createMemory()
 	s.builtIn.current.Store(&builtInState{enabled: true, answers: true})
 	for _, o := range []**operations{&s.packs, &s.drafts, &s.holds, &s.rooms, &s.copies, &s.aheads, &s.replicas, &s.logins, &s.signatures, &s.proofs} {
 		*o = newOperations(s.t.Context(), 2, time.Hour, func(types.UID) {})
@@ -145,6 +145,9 @@ func (s *site) version(kind modeluse.Kind) *v1alpha1.ModelDistribution {
 func (s *site) apply(from *v1alpha1.ModelDistribution) *v1alpha1.ModelDistribution {
 	md := s.create(from)
 	s.settle(md)
+	if isPacked(md) {
+		s.retainedOf(md) // the hub's watch does this
+	}
 	return md
 }
 

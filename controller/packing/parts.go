@@ -103,3 +103,12 @@ func warnOfLoss(reference string, report func(Progress)) func(Progress) {
 		report(p)
 	}
 }
+
+// ImageBytes returns the size of the manifests and blobs of an image.
+func ImageBytes(ctx context.Context, repo *registry.Repository, root ocispec.Descriptor) (size int64, _ error) {
+	parts, err := publish.ListParts(ctx, repo, root)
+	for _, part := range parts {
+		size += part.Size
+	}
+	return size, err
+}

@@ -58,6 +58,26 @@ func SecretName(s *v1alpha1.ModelSource) string {
 	return ""
 }
 
+// SetSecretName makes a source name a Secret, or none if name is "".
+func SetSecretName(s *v1alpha1.ModelSource, name string) {
+	switch secret := v1alpha1.SecretName(name); {
+	case s.OSS != nil:
+		s.OSS.Secret = secret
+	case s.ModelScope != nil:
+		s.ModelScope.Secret = secret
+	case s.HuggingFace != nil:
+		s.HuggingFace.Secret = secret
+	case s.S3 != nil:
+		s.S3.Secret = secret
+	case s.GCS != nil:
+		s.GCS.Secret = secret
+	case s.AzureBlob != nil:
+		s.AzureBlob.Secret = secret
+	case s.Image != nil:
+		s.Image.Secret, s.Registry = secret, nil //nolint:staticcheck // the earlier name repeats the Secret
+	}
+}
+
 // Identity returns a text that is equal for two sources that have the same files. Endpoints and credentials are not
 // part of it, except the endpoints of S3, GCS and Azure, which identify the object store.
 func Identity(s *v1alpha1.ModelSource) string {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net/url"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -69,6 +70,19 @@ const UploadAnnotation = "shoal.dev/upload"
 
 // KeyOf returns the value of UploadAnnotation for a password. Passwords are random, so it does not reveal them.
 func KeyOf(password string) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(password))) }
+
+// RoomAnnotation asks the hub to make room for the upload that this registry has just refused. Its value is a RoomRequest.
+const RoomAnnotation = "shoal.dev/room"
+
+// RoomRequest returns the value of RoomAnnotation for the nth request of the upload with a key.
+func RoomRequest(key string, n int) string { return fmt.Sprintf("%s/%d", key, n) }
+
+// IsRoomRequestOf reports whether a value of RoomAnnotation is a request of the upload with a key.
+func IsRoomRequestOf(request, key string) bool {
+	n, ok := strings.CutPrefix(request, key+"/")
+	_, err := strconv.ParseUint(n, 10, 32)
+	return ok && err == nil
+}
 
 // signingPrefix marks a value of UploadAnnotation whose password may only add signatures. A hub of an earlier release
 // accepts no password for such a value.

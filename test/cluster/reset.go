@@ -38,6 +38,7 @@ var plainKinds = map[string]string{
 	"ack.alibabacloud.com/modeldistributions": "/apis/ack.alibabacloud.com/v1alpha1/modeldistributions",
 	"shoal.dev/modeldeliveries":               "/apis/shoal.dev/v1alpha1/modeldeliveries",
 	"shoal.dev/modelreplicas":                 "/apis/shoal.dev/v1alpha1/modelreplicas",
+	"shoal.dev/retainedimages":                "/apis/shoal.dev/v1alpha1/retainedimages",
 }
 
 // Reset makes a control plane of StartControlPlane ready for another test. It stops the controllers,

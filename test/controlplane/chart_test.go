@@ -306,6 +306,7 @@ func TestChartPermissions(t *testing.T) {
 		{"patch", ack, "modeldistributions", "m", "team", hubs},
 		{"update", ack, "modeldistributions/status", "m", "team", hubs},
 		{"delete", ack, "modeldistributions", "m", "team", none},
+		{"create", shoal, "retainedimages", "", "team", hubs},
 		{"create", "batch", "jobs", "", "team", "jobs team"},
 		{"create", "batch", "jobs", "", "other", "jobs"},
 		{"create", "", "pods", "", "team", none},

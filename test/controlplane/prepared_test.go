@@ -185,7 +185,7 @@ func (p *preparation) takeWithChart(t *testing.T, values string) *server {
 // awaitCRDs waits until clients can discover and list Shoal's kinds.
 func (s *server) awaitCRDs(t *testing.T) {
 	t.Helper()
-	s.awaitObjects(t, "modeldistributions,modeldeliveries,modelreplicas")
+	s.awaitObjects(t, "modeldistributions,modeldeliveries,modelreplicas,retainedimages")
 }
 
 // awaitObjects waits until get succeeds.

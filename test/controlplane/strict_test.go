@@ -42,7 +42,7 @@ func clusterWideRights(t *testing.T, manifest string) (lines []string) {
 		for _, subject := range b.Subjects {
 			for _, rule := range rules[b.RoleRef.Name] {
 				for _, resource := range rule.Resources {
-					if !strings.HasPrefix(resource, "model") {
+					if !strings.HasPrefix(resource, "model") && resource != "retainedimages" {
 						lines = append(lines, fmt.Sprintf("%s %s: %s", subject.Name, resource, strings.Join(rule.Verbs, " ")))
 					}
 				}

@@ -202,4 +202,11 @@ func TestRegistryInBucket(t *testing.T) {
 	u.run("kubectl", "apply", "--filename", u.printed("hf://Acme/waiting"))
 	u.operator().Follow("raise the Helm value registry.bucket.limit", "registry.bucket.limit=1Gi")
 	u.awaitCondition("waiting-v1", "Ready", "True")
+
+	t.Log("a retained image makes room for an upload")
+	u.run("kubectl", "delete", "mdist", "waiting-v1")
+	setBucket(map[string]any{"limit": "3Mi"})
+	u.awaitArgument(builtin.Pod, "--bucket-limit=3Mi")
+	u.expect(u.run("bin/shoal", "distribute", newModel("next", 2<<20).folder(t, "next")), "looks for unused images", "claimName")
+	u.expect(u.run("kubectl", "get", "retainedimages"), "No resources found")
 }

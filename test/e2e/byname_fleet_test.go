@@ -77,6 +77,7 @@ func TestModelByNameInFleet(t *testing.T) {
 
 	t.Log("the cluster that has read the source removes the model")
 	f.hub.run("kubectl", "delete", "deployment", "server")
+	f.hub.freeUnused(name)
 	f.awaitTags(4, 1)
 	f.collect(1)
 	f.member.run("kubectl", "--namespace", shoalNS, "delete", "pod", "shoal-mirror-0")
@@ -89,6 +90,10 @@ func TestModelByNameInFleet(t *testing.T) {
 	t.Log("no cluster uses the models")
 	f.member.run("kubectl", "delete", "deployment", "server")
 	f.hub.run("kubectl", "delete", "deployment", "gated")
+	f.member.freeUnused(name)
+	for _, i := range []*installation{f.hub, f.member} {
+		i.freeUnused(claimOfHubModel(fleetGated))
+	}
 	f.awaitTags(4, 0) // only records
 	f.collect(0)
 	f.commit("later")

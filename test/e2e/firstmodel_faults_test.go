@@ -179,6 +179,7 @@ func (u firstUser) testFaults(t *testing.T, forFolder string) {
 	state := u.run("kubectl", "get", "pod", server.Name, "--output=jsonpath={.metadata.uid} {.status.phase} {.status.containerStatuses[0].restartCount}")
 	u.expect(state, string(server.UID)+" "+string(corev1.PodRunning)+" 0") // it ends at the first error
 	u.run("kubectl", "delete", "pod/server", "pod/packed-again", "mdist/laptop-v1", "mdist/interrupted-v1", "--grace-period=1")
+	u.deleteRetained()
 	u.awaitStored(firstSize, firstSize+2<<20)
 }
 

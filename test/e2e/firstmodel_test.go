@@ -148,7 +148,9 @@ func TestFirstModel(t *testing.T) {
 				return fmt.Errorf("shoal status --nodes lists no node with the model: %+v", nodes)
 			})
 			u.isHealthy()
-			u.run("kubectl", "delete", "mdist", firstModel) // Retain does not keep what can be packed again
+			u.run("kubectl", "delete", "mdist", firstModel)
+			u.expect(u.run("bin/shoal", "status"), "default/qwen3-0.6b:v1", "goes when its room is needed")
+			u.deleteRetained()
 			u.awaitStored(0, 1<<20)
 		}},
 		{"ByName", func(u firstUser, t *testing.T) {
@@ -196,6 +198,7 @@ func (u firstUser) testRefusals(t *testing.T, forFolder string) {
 func (u firstUser) testDeletion(t *testing.T) {
 	u.run("kubectl", "delete", "mdist", firstModel)
 	u.awaitStored(firstSize, firstSize+2<<20)
+	u.expect(u.run("bin/shoal", "status"), "kept as a last copy: it was uploaded")
 	other := newModel("replacement", 4<<20)
 	dir := other.folder(t, "Qwen3-0.6B")
 	u.expect(u.fails("bin/shoal", "distribute", dir), "exists already with other content", "--replace", "deleted")
@@ -313,6 +316,22 @@ func (i *installation) registryNode() (node *cluster.Node) {
 		return errors.New("the volume of the registry has no node")
 	})
 	return node
+}
+
+// deleteRetained deletes the retained images of all namespaces.
+func (i *installation) deleteRetained() {
+	i.t.Helper()
+	for name := range strings.FieldsSeq(i.run("kubectl", "get", "retainedimages", "-A", "--output=jsonpath={..spec.image.name}")) {
+		i.run("bin/shoal", "delete-image", name)
+	}
+}
+
+// freeUnused frees a model once it has had no Pod for byName.idleTime, as if its namespace needed the room.
+func (i *installation) freeUnused(name string) {
+	i.t.Helper()
+	i.run("kubectl", "wait", `--for=jsonpath={.metadata.annotations.shoal\.dev/idle}`, "mdist/"+name, "--timeout=3m")
+	i.run("kubectl", "annotate", "--overwrite", "mdist/"+name, "shoal.dev/idle=room-needed")
+	i.run("kubectl", "wait", "--for=jsonpath={.status.phase}=Idle", "mdist/"+name, "--timeout=3m")
 }
 
 // awaitStored waits until the built-in registry takes between least and most bytes of its disk.

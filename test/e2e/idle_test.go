@@ -3,12 +3,15 @@ package e2e
 import (
 	"crypto/sha256"
 	"fmt"
+	"net/http"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
 )
 
-// TestIdleKeepsCommit: a signed model idles out, its branch moves, and a new Pod gets the first
+// TestIdleKeepsCommit: a signed model without Pods survives an outage of its source. It then makes room, its branch moves,
+// and a new Pod gets the first
 // commit. The hub signs only what the branch has, so that signature must be the first one.
 func TestIdleKeepsCommit(t *testing.T) {
 	if !full {
@@ -34,13 +37,18 @@ func TestIdleKeepsCommit(t *testing.T) {
 	idlesOut := func() {
 		t.Helper()
 		b.kubectl("delete", "pods", "--all")
-		b.kubectl("wait", "--for=jsonpath={.status.phase}=Idle", "mdist/"+name, "--timeout=3m")
+		b.freeUnused(name)
 		b.awaitCommits(0)
 		b.expect(b.fails("kubectl", "get", "pvc", name), "NotFound")
 	}
 
 	first := b.commit("first", commitSize)
 	b.starts("friday", first)
+	b.kubectl("delete", "pods", "--all")
+	b.kubectl("wait", `--for=jsonpath={.metadata.annotations.shoal\.dev/idle}=unused`, "mdist/"+name, "--timeout=3m")
+	b.hubFault.Store(new(func(*http.Request) faults.Fault { return faults.Fault{Status: http.StatusServiceUnavailable} }))
+	b.starts("during-outage", first)
+	b.hubFault.Store(nil)
 	idlesOut()
 	b.expect(b.run("bin/shoal", "explain", name), "No Pod uses it", first.id)
 	second := b.commit("second", commitSize)
@@ -79,8 +87,10 @@ printf damaged | dd conv=notrunc of="$file"`
 
 	t.Log("the source loses the commit of an idle model")
 	idlesOut()
+	b.commit("third", commitSize)
 	b.hub.Squash(movedModel)
-	b.starts("too-late", b.commit("third", commitSize))
-	b.expect(b.field(name, "warnings"), "the files have changed", first.id)
-	b.expect(b.kubectl("events", "--for=pod/too-late", "--types=Warning"), "the files have changed", first.id)
+	never(t, b.client, annotated("default", "too-late", movedSource), "shoal refresh --namespace default "+name, first.id)
+	fourth := b.commit("fourth", commitSize)
+	b.expect(b.run("bin/shoal", "refresh", "--namespace", "default", name), "from "+first.id+" to "+fourth.id)
+	b.starts("after-refresh", fourth)
 }

@@ -77,6 +77,7 @@ func TestMovedBranch(t *testing.T) {
 			step.test(b)
 			b.kubectl("delete", "statefulsets,pods", "--all")
 			b.kubectl("delete", "mdist", "--all")
+			b.deleteRetained()
 			b.awaitCommits(0)
 		})
 		if !passed {

@@ -54,7 +54,7 @@ func restoreNamespace(t *testing.T) {
 	loseAndRestore("volumes-too")
 	u.servesFiles(withName, namedFiles, named)
 
-	// The images go with the namespace, and both branches move.
+	// The image of the annotation goes with the namespace, and both branches move.
 	for _, name := range []string{"Acme/Claimed", "Acme/Named"} {
 		u.hub.Commit(name, newModel("moved", 1<<20).files)
 	}

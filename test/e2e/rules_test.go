@@ -63,7 +63,7 @@ func TestUpgradeOfPackingRules(t *testing.T) {
 	t.Log("an idle model")
 	u.upgrade(map[string]any{"byName": map[string]any{"idleTime": "5s"}})
 	u.run("kubectl", "delete", "pods", "--all")
-	u.run("kubectl", "wait", "--for=jsonpath={.status.phase}=Idle", "mdist/"+name, "--timeout=3m")
+	u.freeUnused(name)
 	u.expect(u.run("bin/shoal", "refresh", name), "the packing rules 3 choose other files")
 	u.awaitAdmission()
 	server := annotated("default", "server", source)

@@ -1,6 +1,7 @@
 // Package v1alpha1 is the API between Shoal's controllers: ModelReplica, of the group shoal.dev. For each
 // ModelDistribution (package api/v1alpha1), the hub writes a ModelReplica into every chosen cluster. The member
-// in that cluster writes the status. Users only read it.
+// in that cluster writes the status. Users only read it. A RetainedImage stands for an image that has outlasted its
+// ModelDistribution.
 //
 // `make generate` creates the deep copies and charts/shoal/files/crds.
 //
@@ -23,6 +24,7 @@ func GroupVersion() schema.GroupVersion {
 // runtime.NewSchemeBuilder.
 func AddToScheme(s *runtime.Scheme) error {
 	s.AddKnownTypes(GroupVersion(), &ModelReplica{}, &ModelReplicaList{}, &ModelDelivery{}, &ModelDeliveryList{})
+	s.AddKnownTypes(GroupVersion(), &RetainedImage{}, &RetainedImageList{})
 	metav1.AddToGroupVersion(s, GroupVersion())
 	return nil
 }

@@ -1,11 +1,11 @@
 {{- /*
 Helm never upgrades the folder crds/ of a chart, so the CustomResourceDefinitions are templates. The hub needs
-ModelDistribution, a member ModelReplica and ModelDelivery.
+ModelDistribution, the built-in registry RetainedImage, and a member ModelReplica and ModelDelivery.
 */ -}}
 {{- if .Values.crds.enabled }}
 {{- range $path, $text := .Files.Glob "files/crds/*.yaml" }}
 {{- $crd := fromYaml (toString $text) }}
-{{- if or (and (include "shoal.runsHub" $) (eq $crd.spec.names.kind "ModelDistribution")) (and $.Values.member.enabled (eq $crd.spec.group "shoal.dev")) }}
+{{- if or (and (include "shoal.runsHub" $) (eq $crd.spec.names.kind "ModelDistribution")) (and (include "shoal.hasRegistry" $) (eq $crd.spec.names.kind "RetainedImage")) (and $.Values.member.enabled (has $crd.spec.names.kind (list "ModelReplica" "ModelDelivery"))) }}
 {{- with lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $crd.metadata.name }}
 {{- if not (or (eq (dig "labels" "app.kubernetes.io/part-of" "" .metadata) "shoal") (include "shoal.isFirstCRD" .)) }}
 {{- fail (printf "\n\nThe cluster already has a CustomResourceDefinition %s, which belongs to another product. Shoal does not replace it. Install the hub in another cluster, and make this one a member with --set hub.enabled=false. It cannot use byName.registry." .metadata.name) }}

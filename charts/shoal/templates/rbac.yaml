@@ -37,6 +37,12 @@ rules:
   resources: [namespaces]
   resourceNames: [kube-system]
   verbs: [get]
+{{- if include "shoal.hasRegistry" . }}
+# The images in the built-in registry that have outlasted their ModelDistributions.
+- apiGroups: [shoal.dev]
+  resources: [retainedimages]
+  verbs: [get, list, watch, create, patch, delete]
+{{- end }}
 {{- if and (include "shoal.hasRegistry" .) (not .Values.member.enabled) }}
 # The volume and the node of the built-in registry.
 - apiGroups: [""]

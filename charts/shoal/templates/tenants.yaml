@@ -14,6 +14,9 @@ rules:
 - apiGroups: [ack.alibabacloud.com]
   resources: [modeldistributions]
   verbs: [get, list, watch]
+- apiGroups: [shoal.dev]
+  resources: [retainedimages]
+  verbs: [get, list, watch]
 ---
 # No limit of byName applies to what this role writes. So the chart binds it to nobody, and adds it to no other role.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -26,6 +29,9 @@ rules:
 - apiGroups: [ack.alibabacloud.com]
   resources: [modeldistributions]
   verbs: [get, list, watch, create, update, patch, delete]
+- apiGroups: [shoal.dev]
+  resources: [retainedimages]
+  verbs: [get, list, watch, patch]
 
 {{- /*
 Without a namespace for one of its objects, Helm fails halfway, and does not say which value names it. Under helm template

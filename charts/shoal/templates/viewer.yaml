@@ -33,6 +33,9 @@ rules:
 - apiGroups: [ack.alibabacloud.com]
   resources: [modeldistributions]
   verbs: [get, list, watch]
+- apiGroups: [shoal.dev]
+  resources: [retainedimages]
+  verbs: [get, list, watch]
 {{ include "shoal.viewerRules" . }}
 {{- if .Values.member.enabled }}
 ---

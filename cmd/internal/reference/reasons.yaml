@@ -50,7 +50,7 @@
     | `Signed` | both | the registries have an accepted signature. A ModelReplica has it only while nodes miss one |
     | `Preloaded` | both | all nodes that should preload the model have it. `Ready` does not wait for that |
     | `Healthy` | both | mirrors, tracker and peers work, and no Pod waits in vain. It can be false while `Ready` is true |
-    | `Ready` | all three kinds | Pods can use the model, or the cluster has carried out a ModelDelivery. An idle model lacks it |
+    | `Ready` | ModelDistribution, ModelReplica, ModelDelivery | Pods can use the model, or the cluster has carried out a ModelDelivery. An idle model lacks it |
     | `Stalled` | all three kinds | a problem has kept the object from `Ready` for some time. Until then, it is `Unknown` |
     | `Reconciling` | ModelDistribution | a refresh is under way. Otherwise it is missing |
 
@@ -84,7 +84,7 @@
     means: "`spec.paused` is true, so Shoal starts nothing new."
     who: owner
     do: Set it to false to continue.
-  - {name: Idle, in: "`Packaged`", who: nobody, means: "No Pod uses a model that Pods have named, so Shoal has freed its room. The next Pod brings it back."}
+  - {name: Idle, in: "`Packaged`", who: nobody, means: "No Pod uses a model that Pods have named, and its image has made room for another model. The next Pod brings it back."}
   - {name: Refreshing, in: "`Reconciling`", who: nobody, means: "`shoal refresh` is moving the model to other files. Until then, Pods get the present ones."}
   - name: NoClusters
     in: "`Distributed`"
@@ -117,6 +117,11 @@
     means: The bucket, model hub, image or claim cannot be read. It may lack the path or revision, refuse the login, or be down.
     who: owner
     do: Correct `modelSource` or its Secret as the message says.
+  - name: NeedsRefresh
+    in: "`SourceResolved`"
+    means: No registry has the image of a model that Pods name, and [its source has lost the files](by-name-limits.md#unused-models). Pods wait, because they must not get other files under the same name.
+    who: owner
+    do: Put the files back, or move to the present ones with the `shoal refresh` command of the message.
   - name: SecretUnusable
     in: "`SourceResolved`, `ImageReadable`"
     means: A Secret is missing, lacks the expected keys, or may not be read by the hub.
@@ -330,9 +335,9 @@
     do: Change the admission policy that refuses the annotation.
   - name: UndoImageFreed
     in: Warning
-    means: Another model needs room in the built-in registry, and fits only without the image that a refresh has replaced. The source cannot give that image again, so an undo will fail.
+    means: A model needs room in the built-in registry, and fits only without an image that a refresh has replaced, and whose `byName.undoTime` is over or which the next refresh replaces anyway. The source cannot give that image again, so an undo will fail.
     who: operator
-    do: To keep such images for all of `byName.undoTime`, give the registry more room.
+    do: To keep such images longer, raise `byName.undoTime`, or give the registry more room.
   - name: StillInUse
     in: Warning
     means: Pods still use the deleted model. Its ModelReplica and claims stay until they have ended.
@@ -350,9 +355,9 @@
     do: Delete the tags of the message in the registry.
   - name: ImageRetained
     in: Warning
-    means: An uploaded model stays in the built-in registry, because Shoal could not pack it again.
+    means: The image of a deleted model [stays in the built-in registry](built-in-registry.md#retained-images) even if its room is needed, because Shoal could not pack it again.
     who: owner
-    do: "To free its space, apply the object again with `deletionPolicy: Delete`, and delete it."
+    do: If you no longer need its files, run the `shoal delete-image` command of the message.
 - text: |
     ## Events of Pods
 
@@ -368,7 +373,7 @@
     do: If the Pod needs other files, the message says how to get them.
   - name: ModelWarning
     in: Warning
-    means: The packing has [a warning](files.md#follow-the-warnings), something in the Pod may keep its program from finding the model, or [the model's files have changed](by-name-limits.md#unused-models). Shoal never changes the annotation itself.
+    means: The packing has [a warning](files.md#follow-the-warnings), or something in the Pod may keep its program from finding the model. Shoal never changes the annotation itself.
     who: owner
     do: Follow the message if the Pod does not work.
   - name: ModelFailed

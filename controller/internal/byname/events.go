@@ -76,7 +76,7 @@ func (r *request) describe(md *v1alpha1.ModelDistribution, enlarge string) note 
 	switch {
 	case enlarge != "" && strings.Contains(failed.Message, builtin.SizeValue):
 		advice = ". To make room, run `" + enlarge + "`"
-	case failed.Type != v1alpha1.ConditionSourceResolved:
+	case failed.Type != v1alpha1.ConditionSourceResolved, failed.Reason == conditions.ReasonNeedsRefresh:
 	case r.Secret == "":
 		advice = ". For a login, add secret=NAME to the annotation: the Pod's variables do not count"
 	default:

@@ -14,8 +14,8 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
-// This file decides about models without Pods. It asks the hub to free their room (hub/idle.go). It
-// deletes only those that were never packed, and those beyond Policy.MaxIdle.
+// This file decides about models without Pods. It allows the hub to free them for their room
+// (hub/idle.go). It deletes only those that were never packed, and those beyond Policy.MaxIdle.
 
 // shortIdleTime replaces Policy.IdleTime for a model that cannot be packed, or whose room a Pod needs.
 const shortIdleTime = time.Minute
@@ -39,7 +39,7 @@ func wasPacked(md *v1alpha1.ModelDistribution) bool {
 	return md.Status.Digest != "" || md.Status.Recorded != nil || md.Annotations[v1alpha1.RecordAnnotation] != ""
 }
 
-// age counts a model, notes since when it is unused, and frees it when that was long enough.
+// age counts a model, notes since when it is unused, and lets it make room when that was long enough.
 func (p *planner) age(md *v1alpha1.ModelDistribution, used bool) {
 	if used {
 		delete(md.Annotations, modeluse.UnusedAnnotation)
@@ -108,14 +108,17 @@ func (p *planner) forgetOldest() {
 	slices.SortFunc(p.freed, longestUnusedFirst)
 	for _, u := range p.freed[:max(len(p.freed)-p.MaxIdle, 0)] {
 		mayBeLastCopy := p.whyKept(u.md) != ""
-		keepsUndoImage := p.MaxIdle > 0 && slices.ContainsFunc(u.md.Status.Earlier, isStored)
+		keepsUndoImage := p.MaxIdle > 0 && slices.ContainsFunc(u.md.Status.Earlier, p.isKeptForUndo)
 		if !mayBeLastCopy && !keepsUndoImage {
 			p.remove = append(p.remove, u.md)
 		}
 	}
 }
 
-func isStored(e v1alpha1.EarlierImage) bool { return !e.Freed }
+// isKeptForUndo reports whether an image is stored, and its time for an undo is not over.
+func (p *planner) isKeptForUndo(e v1alpha1.EarlierImage) bool {
+	return !e.Freed && (e.UnusedSince == nil || p.now.Before(e.UnusedSince.Add(p.UndoTime)))
+}
 
 // wake lets the hub bring back a freed model. Like a new one, it first has no room.
 func (p *planner) wake(r *request, md *v1alpha1.ModelDistribution) note {

@@ -108,8 +108,9 @@ func TestUndoImageKeepsItsObject(t *testing.T) {
 	for i := range n.models {
 		n.models[i].Status = freedStatus
 	}
-	n.models[0].Status.Earlier = []v1alpha1.EarlierImage{{}}
+	n.cfg.UndoTime, n.models[0].Status.Earlier = time.Hour, []v1alpha1.EarlierImage{{}}
 	n.settle(0, 3)
-	n.models[0].Status.Earlier[0].Freed = true
-	n.settle(0, 2)
+	n.models[0].Status.Earlier[0].UnusedSince = new(metav1.NewTime(n.now))
+	n.settle(time.Minute, 3)
+	n.settle(time.Hour, 2)
 }

@@ -40,11 +40,11 @@ type Policy struct {
 	// MaxModels and MaxBytes limit the models of each namespace.
 	MaxModels int
 	MaxBytes  int64
-	// IdleTime is how long a model stays without a Pod.
+	// IdleTime is how long a model without a Pod keeps its room in a registry that is full.
 	IdleTime time.Duration
 	// MaxIdle is how many freed models of each namespace keep their revision. With 0, they are deleted instead.
 	MaxIdle int
-	// UndoTime is how long the image that a refresh has replaced stays without a Pod.
+	// UndoTime is that of hub.Config.
 	UndoTime time.Duration
 	// Registry takes new models instead of the built-in registry, if it is enabled.
 	Registry fleetregistry.Registry

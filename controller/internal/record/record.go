@@ -36,7 +36,7 @@ const (
 type Record struct {
 	ModelName    v1alpha1.ModelName    `json:"modelName"`
 	ModelVersion v1alpha1.ModelVersion `json:"modelVersion"`
-	// Source names no Secret. It is only compared, and never opened.
+	// Source names no Secret. Only that of a RetainedImage, which no user can write, is ever opened.
 	Source  v1alpha1.ModelSource    `json:"source"`
 	Image   v1alpha1.PackedImage    `json:"image"`
 	Earlier []v1alpha1.EarlierImage `json:"earlier,omitempty"`
@@ -65,7 +65,7 @@ func Of(md *v1alpha1.ModelDistribution) *Record {
 	}
 	spec := md.Spec.DeepCopy()
 	spec.ResolveAliases()
-	removeSecret(&spec.ModelSource)
+	sources.SetSecretName(&spec.ModelSource, "")
 	r := &Record{
 		ModelName: spec.ModelName, ModelVersion: spec.ModelVersion, Source: spec.ModelSource, Image: image,
 	}
@@ -74,25 +74,6 @@ func Of(md *v1alpha1.ModelDistribution) *Record {
 		r.Earlier = append(r.Earlier, e)
 	}
 	return r
-}
-
-func removeSecret(s *v1alpha1.ModelSource) {
-	switch {
-	case s.OSS != nil:
-		s.OSS.Secret = ""
-	case s.ModelScope != nil:
-		s.ModelScope.Secret = ""
-	case s.HuggingFace != nil:
-		s.HuggingFace.Secret = ""
-	case s.S3 != nil:
-		s.S3.Secret = ""
-	case s.GCS != nil:
-		s.GCS.Secret = ""
-	case s.AzureBlob != nil:
-		s.AzureBlob.Secret = ""
-	case s.Image != nil:
-		s.Image.Secret, s.Registry = "", nil //nolint:staticcheck // the earlier name repeats the Secret
-	}
 }
 
 // Annotated returns the record in the annotation of md, or nil. A copy of an object with another

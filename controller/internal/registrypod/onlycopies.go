@@ -10,7 +10,9 @@ import (
 	"oras.land/oras-go/v2/errdef"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/registry"
@@ -82,12 +84,12 @@ func holdingOf(md *v1alpha1.ModelDistribution) holding {
 // findOnlyCopies returns the record for a registry that has these images. An image that no object accounts for was
 // retained, and counts. An upload that is deleted with its object does not: a review finds that object while it exists.
 func findOnlyCopies(images []string, all []v1alpha1.ModelDistribution) []string {
-	var retained []string
+	var uploads []string
 	accounted := map[string]bool{}
 	for i := range all {
 		h := holdingOf(&all[i])
 		if h.uploaded && h.isOnlyCopy() && all[i].Spec.DeletionPolicy != v1alpha1.DeletionDelete {
-			retained = append(retained, h.images...)
+			uploads = append(uploads, h.images...)
 			continue
 		}
 		for _, image := range h.images {
@@ -95,14 +97,17 @@ func findOnlyCopies(images []string, all []v1alpha1.ModelDistribution) []string 
 		}
 	}
 	unaccounted := slices.DeleteFunc(slices.Clone(images), func(image string) bool { return accounted[image] })
-	found := slices.Compact(slices.Sorted(slices.Values(append(unaccounted, retained...))))
+	found := slices.Compact(slices.Sorted(slices.Values(append(unaccounted, uploads...))))
 	return found[:min(len(found), maxRecorded)]
 }
 
 // nextRecord returns what the claim's record should say, or nil if that is not known.
 func (k *Keeper) nextRecord(ctx context.Context, o objects) *string {
-	var list v1alpha1.ModelDistributionList
-	if !o.hasNodeDisk() || k.cache.List(ctx, &list, client.UnsafeDisableDeepCopy) != nil {
+	if !o.hasNodeDisk() {
+		return nil
+	}
+	all, err := listHolders(ctx, k.cache, client.UnsafeDisableDeepCopy)
+	if err != nil {
 		return nil
 	}
 	record, known := o.claim.Annotations[recordAnnotation]
@@ -115,7 +120,7 @@ func (k *Keeper) nextRecord(ctx context.Context, o objects) *string {
 	if !known {
 		return nil
 	}
-	return new(strings.Join(findOnlyCopies(images, list.Items), " "))
+	return new(strings.Join(findOnlyCopies(images, all), " "))
 }
 
 // omittedImages returns the recorded images that a list lacks, and that the registry may still have.
@@ -173,7 +178,7 @@ func whyDiskStays(cfg Config, o objects, last review) (why string, needsReview b
 
 // findObjection returns review.objection.
 func (k *Keeper) findObjection(ctx context.Context, askSources bool) string {
-	all, err := k.listDistributions(ctx)
+	all, err := listHolders(ctx, k.reader)
 	if err != nil {
 		k.cfg.Log.Warn("the built-in registry keeps its disk: cannot list ModelDistributions", "error", err)
 		return cannotList
@@ -199,11 +204,22 @@ func (k *Keeper) findObjection(ctx context.Context, askSources bool) string {
 	return ""
 }
 
-func (k *Keeper) listDistributions(ctx context.Context) ([]v1alpha1.ModelDistribution, error) {
+// listHolders returns the ModelDistributions. It adds the deleted ones whose retained image has a source,
+// so that those images are treated as they were before the deletion.
+func listHolders(ctx context.Context, from client.Reader, how ...client.ListOption) ([]v1alpha1.ModelDistribution, error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	var list v1alpha1.ModelDistributionList
-	err := k.reader.List(ctx, &list)
+	var images shoalv1alpha1.RetainedImageList
+	err := errors.Join(from.List(ctx, &list, how...), from.List(ctx, &images, how...))
+	for i := range images.Items {
+		if md, hasSource := retained.Distribution(&images.Items[i]); hasSource {
+			md.Status.Registries = []v1alpha1.RegistryStatus{
+				{Reference: registries.BuiltInLocation(md).Reference(), State: v1alpha1.RegistrySynced},
+			}
+			list.Items = append(list.Items, *md)
+		}
+	}
 	return list.Items, err
 }
 

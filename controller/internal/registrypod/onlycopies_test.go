@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/opencontainers/go-digest"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -16,7 +17,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/internal/builtin"
 )
 
@@ -25,6 +28,7 @@ type world struct {
 	client.Writer // the Keeper only patches and deletes the claim
 	objects
 	models []v1alpha1.ModelDistribution
+	kept   []shoalv1alpha1.RetainedImage
 	images []string
 	// unlisted is an image that the registry has, and omits from its list.
 	unlisted string
@@ -57,6 +61,9 @@ func (w *world) Get(_ context.Context, key client.ObjectKey, into client.Object,
 func (w *world) List(_ context.Context, into client.ObjectList, _ ...client.ListOption) error {
 	if list, ok := into.(*v1alpha1.ModelDistributionList); ok && w.listErr == nil {
 		(&v1alpha1.ModelDistributionList{Items: w.models}).DeepCopyInto(list)
+	}
+	if list, ok := into.(*shoalv1alpha1.RetainedImageList); ok {
+		list.Items = w.kept
 	}
 	return w.listErr
 }
@@ -110,6 +117,15 @@ func (w *world) upload() *v1alpha1.ModelDistribution {
 	return md
 }
 
+// retain deletes the last object, and keeps its image.
+func (w *world) retain() {
+	md := &w.models[len(w.models)-1]
+	md.Spec.ModelName, md.Spec.ModelVersion = v1alpha1.ModelName(md.Name), "v1"
+	md.Status.Revision, md.Status.Digest = "abc", digest.FromString(md.Name).String()
+	image := shoalv1alpha1.RetainedImage{Spec: shoalv1alpha1.RetainedImageSpec{Image: retained.Describe(md, nil, time.Now())}}
+	w.models, w.kept = w.models[:len(w.models)-1], append(w.kept, image)
+}
+
 // TestOnlyCopyStays: the disk of a node that stays away is given up only if all its images can be had again.
 func TestOnlyCopyStays(t *testing.T) {
 	failure := errors.New("no answer")
@@ -134,8 +150,11 @@ func TestOnlyCopyStays(t *testing.T) {
 		"an upload that has gone with its object": {
 			before: func(w *world) { w.upload().Spec.DeletionPolicy = v1alpha1.DeletionDelete }, after: dropUpload,
 		},
-		"a retained upload":                   {before: func(w *world) { w.upload(); dropUpload(w) }, stays: hasUploads},
-		"an upload that is retained later on": {before: func(w *world) { w.upload() }, after: dropUpload, stays: hasUploads},
+		"a retained upload":                     {before: func(w *world) { w.upload(); dropUpload(w) }, stays: hasUploads},
+		"a listed retained upload":              {before: func(w *world) { w.upload(); w.retain() }, stays: hasUploads},
+		"a retained image with a source":        {before: (*world).retain},
+		"a retained image whose source is gone": {before: (*world).retain, after: func(w *world) { w.sourceErr = failure }, stays: sourceInDoubt},
+		"an upload that is retained later on":   {before: func(w *world) { w.upload() }, after: dropUpload, stays: hasUploads},
 		"an upload that another registry has": {
 			before: func(w *world) { w.upload().Status.Registries = []v1alpha1.RegistryStatus{own} },
 		},

@@ -241,6 +241,18 @@ func (r *reservations) has(repository string) bool {
 	return false
 }
 
+// hasRecord reports whether the hub is writing a builtin.RecordTag into a repository.
+func (r *reservations) hasRecord(repository string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for key := range r.all {
+		if key.repository == repository && builtin.IsRecordTag(key.tag) {
+			return true
+		}
+	}
+	return false
+}
+
 // lookUp reads the reservations of some tags by their names. The list at the start may have lacked them.
 func (r *reservations) lookUp(ctx context.Context, repository string, tags []string, now time.Time) error {
 	for _, tag := range tags {

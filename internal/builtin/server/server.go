@@ -37,6 +37,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/builtin/bucket"
 	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
+	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/pullapi"
 )
 
@@ -237,12 +238,17 @@ func (s *Server) serveWrite(w http.ResponseWriter, r *http.Request, who caller, 
 	defer cancel()
 	r = r.WithContext(ctx)
 	if r.Method != http.MethodDelete {
-		if err := s.reservations.checkRoom(max(r.ContentLength, 0)); err != nil {
+		checkRoom := s.reservations.checkRoom
+		isSmall := r.ContentLength >= 0 && r.ContentLength <= guardStep
+		if isSmall && who.role == certs.Controller && s.reservations.hasRecord(to.repository) {
+			checkRoom = func(int64) error { return nil } // the hub saves an image's signatures before it frees the image
+		}
+		if err := checkRoom(max(r.ContentLength, 0)); err != nil {
 			return err
 		}
 		r.Body = &guardedBody{
 			ReadCloser: r.Body, connection: http.NewResponseController(w),
-			checkRoom: s.reservations.checkRoom, cancel: cancel,
+			checkRoom: checkRoom, cancel: cancel,
 		}
 		s.reservations.noteUse(to.repository, time.Now())
 	}

@@ -169,7 +169,8 @@ spec:
                 default: Retain
                 description: |-
                   Shoal: Whether the images are deleted together with this object. Volumes and the copies on nodes are always
-                  deleted. So is an image in the built-in registry that can be packed again from its source.
+                  deleted. With Retain, an image in the built-in registry stays until another model needs its room, and a last copy
+                  until a person deletes it.
                 enum:
                 - Retain
                 - Delete
@@ -1628,6 +1629,18 @@ spec:
                     description: Whether the upload cannot begin until a person has
                       corrected something.
                     type: boolean
+                  room:
+                    description: The answer to the upload's latest request for room.
+                    properties:
+                      mayFit:
+                        description: Whether another try may succeed soon.
+                        type: boolean
+                      request:
+                        description: 'The request: the value of the annotation shoal.dev/room.'
+                        type: string
+                    required:
+                    - request
+                    type: object
                 required:
                 - key
                 type: object

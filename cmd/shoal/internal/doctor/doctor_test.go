@@ -36,7 +36,7 @@ func healthy(t *testing.T) *facts {
 	}
 	f := &facts{now: time.Now(), kubernetes: "v1.36.1-eks-1"}
 	f.nodes.value, f.authorities.value = []corev1.Node{linuxNode("n1", "")}, ca.CertPEM()
-	f.kinds.value = map[string]bool{"modeldistributions": true, "modelreplicas": true, "modeldeliveries": true}
+	f.kinds.value = map[string]bool{"modeldistributions": true, "modelreplicas": true, "modeldeliveries": true, "retainedimages": true}
 	f.objects.value = map[string]bool{driverPath: true, policyPath: true}
 	f.workloads = []workload{
 		{name: controllerName, wanted: 1, ready: 1, args: []string{"--tracker=https://t:1", "--steer-pods", "--cluster-name=own"}},

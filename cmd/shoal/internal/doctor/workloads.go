@@ -182,10 +182,13 @@ func judgeComponents(r *Report, cfg *Config, f *facts) {
 				fmt.Sprintf("run kubectl describe pods -n %s -l %s=%s", cfg.Namespace, componentLabel, component))
 		}
 	}
-	for _, kind := range []string{"modeldistributions", "modelreplicas", "modeldeliveries"} {
+	for _, kind := range []string{"modeldistributions", "modelreplicas", "modeldeliveries", "retainedimages"} {
 		needed := f.hasPeers(cfg)
-		if kind == "modeldistributions" {
+		switch kind {
+		case "modeldistributions":
 			needed = f.hasDistributions()
+		case "retainedimages":
+			needed = f.controllerFlag("built-in-registry") != ""
 		}
 		if f.kinds.err == nil && needed && !f.kinds.value[kind] {
 			r.add(checkComponents, Error, "the cluster lacks the CustomResourceDefinition of "+kind,

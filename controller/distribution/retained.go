@@ -1,0 +1,165 @@
+package distribution
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+
+	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/internal/retained"
+	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/terminal/table"
+)
+
+// This file lists and deletes the images in the built-in registry that have outlasted their ModelDistributions.
+
+// deletionInterval is how often DeleteImage looks whether the hub has answered.
+const deletionInterval = 500 * time.Millisecond
+
+// retainedIn returns the retained images of a namespace, or of all if it is "", sorted by name.
+// A cluster without the built-in registry has none, and neither has a user whose role does not show them.
+func (c *Client) retainedIn(ctx context.Context, namespace string) (all []shoalv1alpha1.RetainedImage, _ error) {
+	found, err := c.retained.Namespace(namespace).List(ctx, metav1.ListOptions{})
+	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
+		return nil, nil
+	} else if err != nil {
+		return nil, readable(err)
+	}
+	for i := range found.Items {
+		image, err := decodeRetained(&found.Items[i])
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, image)
+	}
+	slices.SortFunc(all, func(a, b shoalv1alpha1.RetainedImage) int {
+		return strings.Compare(a.Spec.Image.Name, b.Spec.Image.Name)
+	})
+	return all, nil
+}
+
+func decodeRetained(o *unstructured.Unstructured) (image shoalv1alpha1.RetainedImage, _ error) {
+	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &image); err != nil {
+		return image, fmt.Errorf("retainedimage %s/%s: %w", o.GetNamespace(), o.GetName(), err)
+	}
+	image.ManagedFields = nil
+	return image, nil
+}
+
+// retainedText returns the table of retained images, or "" if there are none.
+func retainedText(all []shoalv1alpha1.RetainedImage, now time.Time) string {
+	if len(all) == 0 {
+		return ""
+	}
+	const longestState = 160
+	rows := [][]string{{"IMAGE", "SIZE", "AGE", "STATE"}}
+	for _, image := range all {
+		stored := image.Spec.Image
+		state := conditions.Truncate(retainedState(image), longestState)
+		rows = append(rows, []string{stored.Name, table.Bytes(stored.Bytes), ageText(stored.Since, now), state})
+	}
+	return "\nThe built-in registry retains these images of deleted models. To delete one, run: shoal delete-image IMAGE\n" + table.Text(rows)
+}
+
+func retainedState(image shoalv1alpha1.RetainedImage) string {
+	switch {
+	case image.Spec.Delete:
+		return "being deleted" + prefixed(": ", image.Status.WaitsFor)
+	case image.Status.LastCopy != "":
+		return "kept as a last copy: " + image.Status.LastCopy
+	}
+	return "goes when its room is needed"
+}
+
+// DeleteImage deletes a retained image, and waits until the hub has done that. name is
+// NAMESPACE/modelName:modelVersion, or without the namespace one of the client's.
+func (c *Client) DeleteImage(ctx context.Context, name string, out, progress io.Writer) error {
+	if name = strings.TrimPrefix(name, builtin.Host+"/"); !strings.Contains(name, "/") {
+		name = c.namespace + "/" + name
+	}
+	switch namespace := retained.NamespaceOf(name); {
+	case namespace == "" || !strings.Contains(name, ":"):
+		return fmt.Errorf("%q is no image: give NAMESPACE/MODEL:VERSION, as shoal status lists it", name)
+	case c.fixed && namespace != c.namespace:
+		return fmt.Errorf("%s is not in the namespace %s: leave out --namespace", name, c.namespace)
+	}
+	if err := c.checkNoOwner(ctx, name); err != nil {
+		return err
+	}
+	object, err := c.requestDeletion(ctx, name)
+	if err != nil {
+		return err
+	}
+	if err := c.awaitDeletion(ctx, object, progress); err != nil {
+		return err
+	}
+	if err := c.checkNoOwner(ctx, name); err != nil { // the hub also removes the object of an image that is used again
+		return err
+	}
+	_, err = fmt.Fprintf(out, "image %s deleted\n", name)
+	return err
+}
+
+// checkNoOwner returns an error if a ModelDistribution has the image with a name.
+func (c *Client) checkNoOwner(ctx context.Context, name string) error {
+	all, _, err := c.list(ctx, selection{namespace: retained.NamespaceOf(name)})
+	for _, d := range all {
+		if d.Status.BuiltInImage == builtin.Host+"/"+name && d.Status.Digest != "" && d.DeletionTimestamp == nil {
+			return fmt.Errorf("the ModelDistribution %s/%s has the image %s: delete that first", d.Namespace, d.Name, name)
+		}
+	}
+	return err
+}
+
+// requestDeletion sets spec.delete. The object is in Shoal's namespace if that of the image is gone.
+func (c *Client) requestDeletion(ctx context.Context, name string) (*unstructured.Unstructured, error) {
+	request := func(namespace string) (*unstructured.Unstructured, error) {
+		patch := []byte(`{"spec":{"delete":true}}`)
+		return c.retained.Namespace(namespace).Patch(ctx, retained.ObjectName(name), types.MergePatchType, patch, metav1.PatchOptions{})
+	}
+	object, err := request(retained.NamespaceOf(name))
+	if apierrors.IsNotFound(err) {
+		if object, err = request(c.shoalNamespace()); apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
+			return nil, fmt.Errorf("there is no retained image %s: shoal status --all-namespaces lists them", name)
+		}
+	}
+	if err != nil {
+		return nil, readable(err)
+	}
+	return object, nil
+}
+
+func (c *Client) awaitDeletion(ctx context.Context, object *unstructured.Unstructured, progress io.Writer) error {
+	waiting := &reminder{say: func(text string) { fmt.Fprintln(progress, "waiting:", text) }}
+	defer waiting.set("")
+	for retry.Sleep(ctx, deletionInterval) == nil {
+		now, err := c.retained.Namespace(object.GetNamespace()).Get(ctx, object.GetName(), metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			return nil
+		} else if err != nil {
+			return readable(err)
+		}
+		image, err := decodeRetained(now)
+		if err != nil {
+			return err
+		}
+		if !image.Spec.Delete {
+			return errors.New("the request was withdrawn, or the image was retained again: see shoal status")
+		}
+		waiting.set(cmp.Or(image.Status.WaitsFor, "the hub has not answered yet: check that Shoal's controller and registry run"))
+	}
+	return ctx.Err()
+}
