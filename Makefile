@@ -67,7 +67,7 @@ IMAGE_PLATFORMS ?= linux/amd64,linux/arm64
 image: ## build the container image, without a container engine
 	@go run ./cmd/image build --platforms $(IMAGE_PLATFORMS) $(IMAGE)
 
-# make image-push REF=registry.example.com/shoal:v0.6.0, after docker login. For a registry without TLS, add ARGS=--plain-http.
+# make image-push REF=registry.example.com/shoal:v0.7.0, after docker login. For a registry without TLS, add ARGS=--plain-http.
 image-push: #: push the image to REF
 	@go run ./cmd/image push $(ARGS) $(IMAGE) $(REF)
 
@@ -96,10 +96,10 @@ unit:
 	@echo "make unit is now make test" >&2
 	@$(MAKE) --no-print-directory test
 
-# Fails if a command, flag, chart value, CRD field, route, JSON key, metric or Go name of a release is gone, or if data that a
-# release wrote does not open.
+# Fails if a command, flag, chart value, field, metric, reason or label of the last release's manual is gone without an upgrade step
+# in CHANGELOG.md, or if data that any release wrote does not open.
 .PHONY: compat
-compat: ## check that the names and the data of releases still work
+compat: ## check the last release's names, and the data of all releases
 	go run ./test/compat
 
 check: lint race ## run the linters and the race detector

@@ -54,9 +54,8 @@ test-release: release tools #: use these files as users do
 lint-workflows: $(RELEASE_TOOLS)/installed #: check the GitHub workflows
 	$(RELEASE_TOOLS)/bin/actionlint
 
-# Adds a release to those that make compat knows. RELEASE is its tag or commit.
+# Adds the data of a release to what make compat opens, and takes the names of its manual. RELEASE is its tag or commit.
 # make record-release RELEASE=v0.2.0
 .PHONY: record-release
 record-release: #: add RELEASE to those that make compat knows
-	go run ./test/compat $(ARGS) record $(RELEASE)
-	test/compat/addresses.sh $(RELEASE) >test/compat/releases/$(RELEASE)/addresses.txt
+	go run ./test/compat record $(RELEASE)

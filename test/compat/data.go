@@ -63,10 +63,9 @@ func compareFiles(dir, model string) error {
 	return nil
 }
 
-// writeData lets a program push the models and bring them to a node. It returns the names that the
-// running program showed.
-func writeData(ctx context.Context, shoal, dir string) (shown names, err error) {
-	err = withRegion(ctx, shoal, dir, func(ctx context.Context, r *region) error {
+// writeData lets a program push the models and bring them to a node.
+func writeData(ctx context.Context, shoal, dir string) error {
+	return withRegion(ctx, shoal, dir, func(ctx context.Context, r *region) error {
 		if err := r.pushModels(ctx); err != nil {
 			return err
 		}
@@ -77,12 +76,8 @@ func writeData(ctx context.Context, shoal, dir string) (shown names, err error) 
 		if err != nil {
 			return err
 		}
-		if shown, err = r.shownNames(ctx, node); err != nil {
-			return err
-		}
 		return errors.Join(node.Stop(wait.Patience), r.Mirror.Stop(wait.Patience))
 	})
-	return shown, err
 }
 
 // pushModels pushes the models of the nodes, and writes the desired set.

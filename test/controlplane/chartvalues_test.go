@@ -53,14 +53,14 @@ func valuesFile(t *testing.T, values string) string {
 }
 
 // chartWithOldValues returns the chart as helm upgrade --reuse-values renders it: only with the defaults that
-// release 0.1.0 had.
+// release 0.1.0 had. Each such upgrade hands them on, so an installation of the last release may still have them.
 func chartWithOldValues(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(chart)); err != nil {
 		t.Fatal(err)
 	}
-	released, err := os.ReadFile("../compat/releases/c1191a0/names.txt")
+	released, err := os.ReadFile("testdata/values-0.1.0.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func chartWithOldValues(t *testing.T) string {
 	var prune func(prefix string, group map[string]any)
 	prune = func(prefix string, group map[string]any) {
 		for key, value := range group {
-			if !strings.Contains(string(released), "\nvalue "+prefix+key+":") {
+			if !slices.Contains(strings.Fields(string(released)), prefix+key) {
 				delete(group, key)
 			} else if inner, ok := value.(map[string]any); ok {
 				prune(prefix+key+".", inner)

@@ -18,7 +18,7 @@ import (
 )
 
 // lastRelease is the release from which TestUpgrade upgrades, and lastVersion is its version.
-const lastRelease, lastVersion = "c9c202e6", "v0.5.0"
+const lastRelease, lastVersion = "81b51aa7", "v0.6.0"
 
 // preloaded returns a ModelDistribution for a version in the example's bucket, which all nodes preload.
 func preloaded(version string) string {

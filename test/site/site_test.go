@@ -7,8 +7,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"regexp"
-	"strings"
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/testkit/browser"
@@ -62,28 +60,6 @@ func TestPagesFit(t *testing.T) {
 				if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("%s-%d.png", page, width)), b.Screenshot(width), 0o644); err != nil {
 					t.Fatal(err)
 				}
-			}
-		}
-	}
-}
-
-// TestReleasedAddresses: each page and heading that a release names is on the site too.
-func TestReleasedAddresses(t *testing.T) {
-	dir := siteFolder(t)
-	lists, err := filepath.Glob("../compat/releases/*/addresses.txt")
-	if err != nil || len(lists) == 0 {
-		t.Fatal(lists, err)
-	}
-	for _, list := range lists {
-		text, err := os.ReadFile(list)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, m := range regexp.MustCompile(`docs/(\S+)\.md(?:#(\S+))?`).FindAllStringSubmatch(string(text), -1) {
-			page, err := os.ReadFile(filepath.Join(dir, m[1]+".html"))
-			lacksHeading := m[2] != "" && !strings.Contains(string(page), `id="`+m[2]+`"`)
-			if err != nil || lacksHeading {
-				t.Errorf("the site lacks %s: %v", m[0], err)
 			}
 		}
 	}

@@ -140,21 +140,18 @@ func addressesIn(text string) (all []string) {
 	return all
 }
 
-// TestAddresses follows the addresses of the manual in messages, alerts and comments. It includes
-// those that releases name, which are in the files addresses.txt of test/compat.
+// TestAddresses follows the addresses of the manual in messages, alerts and comments.
 func TestAddresses(t *testing.T) {
-	released := 0
+	followed := 0
 	for _, file := range ownFiles(t, ".go", ".yaml", ".tpl", ".txt", ".json", ".js", ".mk") {
 		for _, to := range addressesIn(readFile(t, file)) {
-			if filepath.Base(file) == "addresses.txt" {
-				released++
-			}
+			followed++
 			if err := follow(filepath.Join(root, "README.md"), to); err != nil {
 				t.Errorf("%s names %s: %v", file, to, err)
 			}
 		}
 	}
-	if released == 0 {
-		t.Error("no release names a page: the test looks at the wrong place")
+	if followed == 0 {
+		t.Error("no file names a page: the test looks at the wrong place")
 	}
 }
