@@ -35,4 +35,4 @@ jobs:
         docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
         make publish REGISTRY=ghcr.io/shoal-project
         gh release create "$GITHUB_REF_NAME" --verify-tag bin/release/* --notes \
-          "See https://github.com/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/docs/releases/${GITHUB_REF_NAME#v}.md"
+          "See https://github.com/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md"

@@ -19,7 +19,7 @@ FRAME = (
 )
 MERMAID = "assets/javascripts/mermaid.min.js"
 # Pages for maintainers come last in a search.
-BOOSTS = {"adr": 0.2, "releases": 0.3}
+BOOSTS = {"adr": 0.2}
 # A row of the table of a waiting Pod's messages. Its first cell begins with a message.
 MESSAGES = "waiting-pods"
 ROW = re.compile(r"<tr>(\n<td>(<code>.*?)</td>(.*?)</tr>)", re.DOTALL)
