@@ -1,15 +1,18 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/stream/httprange"
 	"github.com/shoal-project/shoal/internal/transfer/pace"
 )
@@ -112,10 +115,11 @@ func (b limitedBody) Read(p []byte) (int, error) {
 		return b.reader.body.Read(p)
 	}
 	n, err := b.reader.body.Read(p[:min(len(p), limiter.Burst())])
-	if n > 0 {
-		if waitErr := limiter.WaitN(b.reader.ctx, n); waitErr != nil && err == nil {
-			err = waitErr // the context has ended
-		}
+	// WaitN would fail at once if the wait ends after the context's deadline. The reader would then go on without a limit.
+	turn := limiter.ReserveN(time.Now(), n)
+	if ended := retry.Sleep(b.reader.ctx, turn.Delay()); ended != nil {
+		turn.Cancel()
+		return n, cmp.Or(err, ended)
 	}
 	return n, err
 }

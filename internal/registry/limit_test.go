@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/time/rate"
@@ -49,15 +50,16 @@ func TestLimiterCountsBlobs(t *testing.T) {
 	}
 }
 
-// TestWaitForLimiter: a read that waits for the limiter ends with its context. The wait does not count as a stall.
+// TestWaitForLimiter: a read that waits for the limiter ends with its context, and not before, although that has a
+// deadline. The wait does not count as a stall.
 func TestWaitForLimiter(t *testing.T) {
 	blob, desc := blobOf(10_000)
-	var asked int
+	var asked atomic.Int32
 	app := newApp(t)
 	limiter := rate.NewLimiter(never, 4_000)
 	repo := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Range") != "" {
-			asked++
+			asked.Add(1)
 		}
 		app.ServeHTTP(w, r)
 	}), func(c *Config) { c.Limiter = limiter })
@@ -78,11 +80,12 @@ func TestWaitForLimiter(t *testing.T) {
 		_, err := io.Copy(io.Discard, body)
 		done <- err
 	}()
+	wait.For(t, "the reader waits for the limiter", func() bool { return limiter.Tokens() < 0 })
 	cancel()
 	if err := wait.Receive(t, "the reader ends", done); !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v", err)
 	}
-	if asked != 1 {
-		t.Errorf("asked %d times", asked)
+	if n := asked.Load(); n != 1 {
+		t.Errorf("asked %d times", n)
 	}
 }
