@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/registry"
@@ -45,9 +46,14 @@ func TestFindReusable(t *testing.T) {
 			t.Errorf("layer %d of an empty registry is %s", i, l.Digest)
 		}
 	}
-	if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, root, state), Target: repo, Tag: "v1"}); err != nil {
-		t.Fatal(err)
-	}
+	// A folder keeps no checksum of a file that has only just been written.
+	wait.For(t, "the folder knows all checksums", func() bool {
+		if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: newDir(t, root, state), Target: repo, Tag: "v1"}); err != nil {
+			t.Fatal(err)
+		}
+		_, found := reusable("v1")
+		return !slices.ContainsFunc(found, func(l model.Layer) bool { return l.Digest == "" })
+	})
 	if err := os.WriteFile(filepath.Join(root, "model-00001.safetensors"), bytesOf(9, 16<<20), 0o644); err != nil {
 		t.Fatal(err)
 	}
