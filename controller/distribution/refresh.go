@@ -66,10 +66,20 @@ func chooseToRefresh(all []*v1alpha1.ModelDistribution, what string) ([]*v1alpha
 	if err != nil && strings.Contains(what, "/") {
 		return nil, err
 	}
-	all = slices.DeleteFunc(all, func(d *v1alpha1.ModelDistribution) bool {
-		isSource := func(m modeluse.Model) bool { return origin(m.Spec("", "")) == origin(d.Spec) }
-		return !modeluse.IsGenerated(d) || d.Name != what && !slices.ContainsFunc(models, isSource)
-	})
+	// The models of one source move together, whichever files they choose.
+	origins := map[string]bool{}
+	for _, m := range models {
+		origins[sources.Origin(new(m.Spec("", "").ModelSource))] = true
+	}
+	all = slices.DeleteFunc(all, func(d *v1alpha1.ModelDistribution) bool { return !modeluse.IsGenerated(d) })
+	named := slices.IndexFunc(all, func(d *v1alpha1.ModelDistribution) bool { return d.Name == what })
+	if named >= 0 {
+		if isPinned(all[named]) { // only its packing rules can change
+			all, named = all[named:named+1], 0
+		}
+		origins[sources.Origin(&all[named].Spec.ModelSource)] = true
+	}
+	all = slices.DeleteFunc(all, func(d *v1alpha1.ModelDistribution) bool { return !origins[sources.Origin(&d.Spec.ModelSource)] })
 	if len(all) == 0 {
 		return nil, fmt.Errorf("no Pod has named %s in this namespace: check --namespace, and see the models with shoal status", what)
 	}
@@ -77,13 +87,6 @@ func chooseToRefresh(all []*v1alpha1.ModelDistribution, what string) ([]*v1alpha
 		return nil, fmt.Errorf("%s names a commit or digest, which cannot move: change the annotation of its Pods", what)
 	}
 	return all, nil
-}
-
-// origin returns the words of a source, without the choice of its files.
-func origin(spec v1alpha1.ModelDistributionSpec) string {
-	s := spec.ModelSource
-	s.Include, s.Exclude, s.Weights, s.Quantization = nil, nil, "", ""
-	return sources.Identity(&s)
 }
 
 // cannotMove reports whether neither the source nor newer packing rules can give d other files.

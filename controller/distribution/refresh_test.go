@@ -40,7 +40,7 @@ func TestChooseToRefresh(t *testing.T) {
 		"modelscope://o/a":             "[4]",
 		"s3://bucket/a region=r":       "[7]",
 		"oci://r.example.com/a:v1":     "[8]",
-		all[1].Name:                    "[1]",
+		all[1].Name:                    "[0 1 2]",
 		"hf://o/a@" + commit:           "cannot move",
 		"hf://o/a hf://o/a@" + commit:  "cannot move",
 		all[6].Name:                    "cannot move",

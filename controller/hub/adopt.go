@@ -214,14 +214,22 @@ func (r packRun) beginName(ctx context.Context) (packResult, error) {
 	if found, err := r.findRecord(ctx); found != nil || err != nil {
 		return packResult{found: found}, err
 	}
-	return r.packPresent(ctx)
+	result, err := r.packPresent(ctx)
+	if err != nil {
+		return result, err
+	}
+	return r.unlessSiblingDiffers(ctx, result)
 }
 
-// findRecord returns the record that an earlier object has left for a model that Pods have named, or nil.
+// findRecord returns the record that an earlier object has left for a model that Pods have named, or else that of a
+// sibling, or nil.
 func (r packRun) findRecord(ctx context.Context) (found *record.Record, err error) {
 	found = record.Annotated(r.md)
 	if found == nil {
 		found, err = r.recordOfLostCluster(ctx, r.md)
+	}
+	if found == nil && err == nil {
+		return r.recordOfSibling(ctx)
 	}
 	if found != nil && !found.HasEndpointOf(&r.md.Spec) {
 		found.Image.Digest = "" // it is not adopted: this endpoint has to give the revision

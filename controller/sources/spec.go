@@ -129,3 +129,10 @@ func Revision(source publish.Source, files []model.File) string {
 	slices.Sort(lines)
 	return digest.FromString(strings.Join(lines, "")).String()
 }
+
+// Origin is Identity without the choice of files.
+func Origin(s *v1alpha1.ModelSource) string {
+	whole := *s
+	whole.Include, whole.Exclude, whole.Weights, whole.Quantization = nil, nil, "", ""
+	return Identity(&whole)
+}

@@ -1,0 +1,66 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"sigs.k8s.io/controller-runtime/pkg/client"
+
+	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/model"
+)
+
+// Siblings are the models that the Pods of a namespace have named with one branch, and different choices of files. They
+// have one commit, or a frontend's tokenizer would not fit its worker's weights. The first commit in a status wins.
+
+// recordOfSibling returns a record with the commit that a sibling of the model has, or nil.
+func (r packRun) recordOfSibling(ctx context.Context) (*record.Record, error) {
+	all, err := listFrom(ctx, r.apiServer, client.InNamespace(r.md.Namespace)) // the cache may lack the latest commit
+	if err != nil {
+		return nil, err
+	}
+	source := &r.md.Spec.ModelSource
+	all = slices.DeleteFunc(all, func(other v1alpha1.ModelDistribution) bool {
+		isSibling := followsSource(&other) && sources.Origin(&other.Spec.ModelSource) == sources.Origin(source)
+		return !isSibling || other.UID == r.md.UID || !other.DeletionTimestamp.IsZero() || !record.IsCommit(commitOf(&other))
+	})
+	if len(all) == 0 || record.PinOf(source) != "" {
+		return nil, nil
+	}
+	// Siblings of release 0.6.0 may differ. The one that Pods use counts, or else the newest.
+	chosen := slices.MinFunc(all, func(a, b v1alpha1.ModelDistribution) int {
+		return cmp.Or(
+			cmp.Compare(a.Annotations[v1alpha1.IdleAnnotation], b.Annotations[v1alpha1.IdleAnnotation]),
+			b.CreationTimestamp.Compare(a.CreationTimestamp.Time),
+		)
+	})
+	return &record.Record{Image: v1alpha1.PackedImage{Revision: commitOf(&chosen), PackingRules: int32(model.CurrentRules)}}, nil
+}
+
+// commitOf returns the revision that the Pods of md have got or will get, or "".
+func commitOf(md *v1alpha1.ModelDistribution) string {
+	if isPacked(md) {
+		return md.Status.Revision
+	}
+	if recorded := md.Status.Recorded; recorded != nil {
+		return recorded.Revision
+	}
+	if restored := record.Annotated(md); restored != nil {
+		return restored.Image.Revision
+	}
+	drafted, _ := pinOfDraft(&md.Status)
+	return drafted.Revision
+}
+
+// unlessSiblingDiffers returns the result of a model's first packing, or else the record of a sibling that got another
+// commit meanwhile. No Pod has seen the result yet, and the next packing reuses its layers.
+func (r packRun) unlessSiblingDiffers(ctx context.Context, result packResult) (packResult, error) {
+	sibling, err := r.recordOfSibling(ctx)
+	if sibling != nil && sibling.Image.Revision != result.Revision {
+		return packResult{found: sibling}, nil
+	}
+	return result, err
+}
