@@ -15,19 +15,18 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/tools/cache"
+	watchtools "k8s.io/client-go/tools/watch"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
 // This file lists and deletes the images in the built-in registry that have outlasted their ModelDistributions.
-
-// deletionInterval is how often DeleteImage looks whether the hub has answered.
-const deletionInterval = 500 * time.Millisecond
 
 // retainedIn returns the retained images of a namespace, or of all if it is "", sorted by name.
 // A cluster without the built-in registry has none, and neither has a user whose role does not show them.
@@ -106,9 +105,6 @@ func (c *Client) DeleteImage(ctx context.Context, name string, out, progress io.
 	if err := c.awaitDeletion(ctx, object, progress); err != nil {
 		return err
 	}
-	if err := c.checkNoOwner(ctx, name); err != nil { // the hub also removes the object of an image that is used again
-		return err
-	}
 	_, err = fmt.Fprintf(out, "image %s deleted\n", name)
 	return err
 }
@@ -142,24 +138,33 @@ func (c *Client) requestDeletion(ctx context.Context, name string) (*unstructure
 	return object, nil
 }
 
+// awaitDeletion watches the object, because the hub deletes it right after its answer.
 func (c *Client) awaitDeletion(ctx context.Context, object *unstructured.Unstructured, progress io.Writer) error {
+	const silent = "the hub has not answered yet: check that Shoal's controller and registry run"
 	waiting := &reminder{say: func(text string) { fmt.Fprintln(progress, "waiting:", text) }}
 	defer waiting.set("")
-	for retry.Sleep(ctx, deletionInterval) == nil {
-		now, err := c.retained.Namespace(object.GetNamespace()).Get(ctx, object.GetName(), metav1.GetOptions{})
-		if apierrors.IsNotFound(err) {
-			return nil
-		} else if err != nil {
-			return readable(err)
+	isDone := func(event watch.Event) (bool, error) {
+		now, ok := event.Object.(*unstructured.Unstructured)
+		if !ok {
+			return false, readable(apierrors.FromObject(event.Object))
 		}
 		image, err := decodeRetained(now)
-		if err != nil {
-			return err
+		switch {
+		case err != nil || image.Status.Deleted:
+			return true, err
+		case event.Type == watch.Deleted || !image.Spec.Delete:
+			return false, errors.New("the request was withdrawn or lost, or the image is used again: see shoal status")
 		}
-		if !image.Spec.Delete {
-			return errors.New("the request was withdrawn, or the image was retained again: see shoal status")
-		}
-		waiting.set(cmp.Or(image.Status.WaitsFor, "the hub has not answered yet: check that Shoal's controller and registry run"))
+		waiting.set(cmp.Or(image.Status.WaitsFor, silent))
+		return false, nil
 	}
-	return ctx.Err()
+	if done, err := isDone(watch.Event{Object: object}); done || err != nil {
+		return err
+	}
+	changes := &cache.ListWatch{WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
+		options.FieldSelector = "metadata.name=" + object.GetName()
+		return c.retained.Namespace(object.GetNamespace()).Watch(ctx, options)
+	}}
+	_, err := watchtools.Until(ctx, object.GetResourceVersion(), changes, isDone)
+	return cmp.Or(ctx.Err(), err)
 }

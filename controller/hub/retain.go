@@ -244,6 +244,16 @@ func (h *reconciler) untagRetained(ctx context.Context, image *shoalv1alpha1.Ret
 	if err != nil {
 		return err
 	}
+	return h.removeOfGoneImage(ctx, image)
+}
+
+// removeOfGoneImage first answers a request for the deletion: the object can also vanish while its image stays.
+func (h *reconciler) removeOfGoneImage(ctx context.Context, image *shoalv1alpha1.RetainedImage) error {
+	if image.Spec.Delete {
+		if err := h.setRetainedStatus(ctx, image, shoalv1alpha1.RetainedImageStatus{Deleted: true}); err != nil {
+			return client.IgnoreNotFound(err)
+		}
+	}
 	return h.removeRetained(ctx, image)
 }
 

@@ -179,7 +179,7 @@ func (h *reconciler) adoptStray(ctx context.Context, name string) error {
 	if err != nil || image == nil {
 		return err
 	}
-	image.Spec.Delete = false // that request may be from before the image came back
+	image.Spec.Delete, image.Status.Deleted = false, false // that request may be from before the image came back
 	return h.createRetained(ctx, image)
 }
 
@@ -193,7 +193,7 @@ func (h *reconciler) followRetained(ctx context.Context, image *shoalv1alpha1.Re
 	case err != nil:
 		return err
 	case !isStored:
-		return h.removeRetained(ctx, image)
+		return h.removeOfGoneImage(ctx, image)
 	case !image.Spec.Delete:
 		return nil
 	}

@@ -82,7 +82,13 @@ modelSource: {oss: {region: cn-hangzhou, endpoint: %[3]s, bucket: %[2]s, path: %
 
 	t.Log("the hub finds an image whose object has gone while it was down")
 	hub.end(syscall.SIGTERM)
+	deletion := operator.command(t, "shoal delete-image team-b/chat:v1")
+	succeed(t, deletion.Start())
+	operator.awaits(t, "shoal status -A", "being deleted")
 	operator.runs(t, "kubectl delete retainedimages --all -A")
+	if deletion.Wait() == nil {
+		t.Error("shoal delete-image has succeeded, although the image stays")
+	}
 	s.start(flags...)
 	operator.awaits(t, "shoal status -A", "team-b/chat:v1", "kept as a last copy")
 	operator.runs(t, "shoal delete-image team-b/chat:v1", "deleted")

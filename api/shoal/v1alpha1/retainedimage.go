@@ -80,4 +80,7 @@ type RetainedImageStatus struct {
 	// Why the image is not deleted yet, although spec.delete is true.
 	// +optional
 	WaitsFor string `json:"waitsFor,omitempty"`
+	// Whether the image is gone, as spec.delete has asked. The hub then deletes this object.
+	// +optional
+	Deleted bool `json:"deleted,omitempty"`
 }

@@ -116,6 +116,10 @@ spec:
           status:
             description: What the hub has found out about the image.
             properties:
+              deleted:
+                description: Whether the image is gone, as spec.delete has asked.
+                  The hub then deletes this object.
+                type: boolean
               lastCopy:
                 description: |-
                   Why the image could not be packed again when the hub last checked. Such an image stays until a person deletes
