@@ -39,7 +39,7 @@ func (cfg *Config) stopRegistry(ctx context.Context) error {
 		return nil
 	}
 	cfg.printf("The claim %s/%s of the built-in registry stays for a later installation. It may have the only copy of uploaded "+
-		"models. To give them up, run kubectl delete pvc %[2]s -n %[1]s, or delete the namespace.", cfg.Namespace, builtin.Name)
+		"models. Its PersistentVolume even outlives the claim and the namespace: docs/uninstall.md says how to delete it.", cfg.Namespace, builtin.Name)
 	return nil
 }
 

@@ -423,6 +423,16 @@ func TestAccounts(t *testing.T) {
 			t.Errorf("the controller makes %s: %v, %s", c.name, err, out)
 		}
 	}
+	s.applyText(t, volume(`"hostPath":{"path":"/a"},"persistentVolumeReclaimPolicy":"Delete","claimRef":{"namespace":"`+shoalNS+`","name":"shoal-registry"}`))
+	const retain = `"spec":{"persistentVolumeReclaimPolicy":"Retain"`
+	for change, isAllowed := range map[string]bool{
+		`{` + retain + `}}`: true, `{` + retain + `,"claimRef":{"name":"other"}}}`: false, `{` + retain + `,"mountOptions":["a"]}}`: false,
+		`{` + retain + `},"metadata":{"labels":{"shoal.dev/replica":"a"}}}`: false,
+	} {
+		if out, err := controller.try(t, "patch", "pv", "v", "--dry-run=server", "--type=merge", "--patch", change); (err == nil) != isAllowed {
+			t.Errorf("the controller changes the registry's volume with %s: %v, %s", change, err, out)
+		}
+	}
 	if _, err := hub.try(t, "delete", "secret", "shoal-pull-1", "-n", shoalNS); err != nil {
 		t.Error("the hub cannot delete its own Secret")
 	}

@@ -124,7 +124,8 @@ spec:
   validationActions: [Deny]
 ---
 # The controller can create only volumes of Shoal's driver, and of its own Datasets. With others, Pods could get any folder of a
-# node. It can change and delete only volumes that Shoal has created, and delete the claim of a lost mirror.
+# node. It can change and delete only volumes that Shoal has created, delete the claim of a lost mirror, and
+# set the reclaim policy Retain for the volume of the built-in registry.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -143,6 +144,14 @@ spec:
   - name: controller
     expression: >-
       request.userInfo.username == "{{ $account }}controller"
+  - name: does-more-than-retain-the-registrys-volume
+    expression: >-
+      !(request.resource.resource == "persistentvolumes" && request.operation == "UPDATE" &&
+      oldObject.spec.?claimRef.?name.orValue("") == "shoal-registry" &&
+      oldObject.spec.?claimRef.?namespace.orValue("") == "{{ include "shoal.namespace" . }}" &&
+      object.spec.persistentVolumeReclaimPolicy == "Retain" && size(dyn(object.spec)) == size(dyn(oldObject.spec)) &&
+      dyn(object.spec).all(k, k == "persistentVolumeReclaimPolicy" || dyn(oldObject.spec)[?k] == dyn(object.spec)[?k]) &&
+      object.metadata.?labels == oldObject.metadata.?labels && object.metadata.?annotations == oldObject.metadata.?annotations)
   validations:
   - expression: >-
       oldObject == null || has(oldObject.metadata.labels) && "shoal.dev/replica" in oldObject.metadata.labels ||

@@ -62,7 +62,7 @@ func describeWait(cfg Config, o objects) string {
 }
 
 func deleteClaim(cfg Config) string {
-	return fmt.Sprintf("kubectl delete pvc %s -n %s, which deletes its images", builtin.Name, cfg.Namespace)
+	return fmt.Sprintf("kubectl delete pvc %s -n %s, which gives up its images", builtin.Name, cfg.Namespace)
 }
 
 // isLocal reports whether a volume is a folder or disk of one node, as those of kind, k3s and minikube are.

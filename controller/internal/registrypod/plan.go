@@ -108,7 +108,7 @@ func plan(cfg Config, o objects) *step {
 	}
 	for _, rule := range []func(Config, objects) *step{
 		tieDisk, replacePod, provideClaim, provideNodeDisk, rebindDisk, noteInstallation,
-		keepRecord, giveUpDisk, growClaim,
+		keepRecord, giveUpDisk, growClaim, retainVolume,
 	} {
 		if todo := rule(cfg, o); todo != nil {
 			return todo
@@ -246,6 +246,17 @@ func growClaim(cfg Config, o objects) *step {
 	grown := o.claim.DeepCopy()
 	grown.Spec.Resources.Requests[corev1.ResourceStorage] = cfg.Size
 	return &step{what: "raise the size of the claim " + builtin.Name + " to the Helm value registry.storage.size", change: grown, before: o.claim}
+}
+
+// retainVolume keeps a StorageClass from deleting the uploads with Shoal's namespace.
+func retainVolume(_ Config, o objects) *step {
+	isOfClaim := o.volume != nil && o.volumeNamesClaim() && o.claim.DeletionTimestamp == nil
+	if !isOfClaim || o.volume.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
+		return nil
+	}
+	retained := o.volume.DeepCopy()
+	retained.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+	return &step{what: "give the volume " + o.volume.Name + " the reclaim policy Retain", change: retained, before: o.volume}
 }
 
 func objectMeta(namespace string) metav1.ObjectMeta {

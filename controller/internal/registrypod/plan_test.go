@@ -69,14 +69,18 @@ func TestPlan(t *testing.T) {
 		changes                   []change
 		step, notDurable, problem string
 	}{
-		"in a bucket":        {changes: []change{bucket}},
-		"a bucket, no node":  {changes: []change{bucket, nodeGone}, step: "from its lost node"},
-		"an unused claim":    {changes: []change{bucket, func(_ *Config, o *objects) { o.hasUnusedClaim = true }}, problem: "only copy"},
-		"before the copy":    {changes: []change{inCloud, copies, ready}, problem: "is copying"},
-		"during the copy":    {changes: []change{inCloud, copies, newPod}, problem: "is copying"},
-		"after the copy":     {changes: []change{inCloud, copies, newPod, ready}, problem: "is complete"},
-		"on a node":          {notDurable: "no default StorageClass"},
-		"in a cloud":         {changes: []change{ofClass, inCloud}},
+		"in a bucket":       {changes: []change{bucket}},
+		"a bucket, no node": {changes: []change{bucket, nodeGone}, step: "from its lost node"},
+		"an unused claim":   {changes: []change{bucket, func(_ *Config, o *objects) { o.hasUnusedClaim = true }}, problem: "only copy"},
+		"before the copy":   {changes: []change{inCloud, copies, ready}, problem: "is copying"},
+		"during the copy":   {changes: []change{inCloud, copies, newPod}, problem: "is copying"},
+		"after the copy":    {changes: []change{inCloud, copies, newPod, ready}, problem: "is complete"},
+		"on a node":         {notDurable: "no default StorageClass"},
+		"in a cloud":        {changes: []change{ofClass, inCloud}},
+		"a class that deletes volumes": {changes: []change{ofClass, inCloud, func(_ *Config, o *objects) {
+			o.volume.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete
+			o.volume.Spec.ClaimRef = &corev1.ObjectReference{UID: o.claim.UID}
+		}}, step: "reclaim policy Retain"},
 		"a local class":      {changes: []change{ofClass, inCloud, local}, notDurable: "makes such volumes"},
 		"no claim":           {changes: []change{unbound, unscheduled, func(_ *Config, o *objects) { o.claim = nil }}, step: "create the claim"},
 		"no class":           {changes: []change{unbound, unscheduled}, step: "disk of a node"},
