@@ -37,6 +37,8 @@ type Config struct {
 	Labels *Labels
 	// Registry is the storage that the built-in registry can get on this node. nil means none.
 	Registry *RegistryFolder
+	// Program is the volume of sidecars. nil means none.
+	Program *Program
 	// Logger may be nil.
 	Logger *slog.Logger
 }

@@ -75,6 +75,9 @@ func (d *Driver) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolu
 	if v.isRegistry {
 		return d.publishRegistry(v)
 	}
+	if v.isProgram {
+		return d.publishProgram(v)
+	}
 	mounted, err := d.cfg.Mounts.List()
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())

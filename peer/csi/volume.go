@@ -41,6 +41,7 @@ type Volume struct {
 	Selection selection.Spec
 
 	isRegistry bool // it is no model, but the storage of the built-in registry
+	isProgram  bool // it is no model, but a Program
 }
 
 // Inline reports whether the Pod itself names the image.
@@ -72,6 +73,7 @@ const (
 	attributeModel     = "model"
 	attributeReplica   = "replica" // the model, in the volumes of release 0.0.1
 	attributeImage     = "image"
+	attributeProgram   = "program"
 	attributeEphemeral = "csi.storage.k8s.io/ephemeral"
 	attributePod       = "csi.storage.k8s.io/pod.name"
 	attributeNamespace = "csi.storage.k8s.io/pod.namespace"
@@ -125,6 +127,9 @@ func (v *Volume) parseCache(attributes map[string]string) error {
 
 // parseInline checks the image of an inline volume, and reads the Pod's login for it.
 func (v *Volume) parseInline(ctx context.Context, attributes, secrets map[string]string) error {
+	if v.isProgram = attributes[attributeProgram] == "true"; v.isProgram {
+		return nil
+	}
 	if _, selects := attributes[selection.AttributeSelector]; selects {
 		return v.parseSelection(attributes, secrets)
 	}

@@ -90,6 +90,9 @@ func (s *Store) removeNamesIf(drop func(dir string) bool) error {
 // byName is the folder with the names of models.
 const byName = "by-name"
 
+// ProgramDir is a folder among the models that the store leaves to the CSI driver.
+const ProgramDir = byName + "/.program"
+
 // escapeName returns a file name for any model name.
 func escapeName(name string) string {
 	name = url.PathEscape(name)

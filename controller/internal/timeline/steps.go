@@ -151,7 +151,7 @@ func mayBeModel(v corev1.Volume) bool {
 		return v.PersistentVolumeClaim != nil
 	}
 	_, selects := v.CSI.VolumeAttributes["selector"]
-	return v.CSI.Driver == "csi.shoal.dev" && !selects
+	return v.CSI.Driver == "csi.shoal.dev" && !selects && v.CSI.VolumeAttributes["program"] == ""
 }
 
 func (b *builder) addPrefetch(c container) {

@@ -235,7 +235,9 @@ func removeAllButTrees(dir string, used map[string]bool) error {
 		}
 		for _, e := range entries {
 			tree, _, _ := strings.Cut(e.Name(), "-")
-			if name := filepath.Join(folder, e.Name()); !used[tree] && !slices.Contains(folders, name) {
+			name := filepath.Join(folder, e.Name())
+			isForSidecars := name == filepath.Join("models", store.ProgramDir) && len(used) > 0
+			if !used[tree] && !isForSidecars && !slices.Contains(folders, name) {
 				names = append(names, name)
 			}
 		}

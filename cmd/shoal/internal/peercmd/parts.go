@@ -221,6 +221,7 @@ func (f *peerFlags) newDriver(node *peer.Peer) (run func(context.Context) error,
 	}
 	driver, err := csi.New(csi.Config{
 		KubeletDir: f.kubeletDir, NodeName: f.name, Version: release.This().Version, Node: node, Mounts: mounts, Logger: f.Log,
+		Program:  &csi.Program{File: "/proc/self/exe", Dir: filepath.Join(f.dir, "models", store.ProgramDir)},
 		Registry: &csi.RegistryFolder{Dir: f.previous.RegistryDir(), Pod: f.registryPod},
 		Labels:   &csi.Labels{Folders: []string{filepath.Join(f.dir, "blobs"), filepath.Join(f.dir, "models")}, Foreign: f.adopt},
 	})
