@@ -1,6 +1,5 @@
 # vLLM with LoRA adapters that appear while it runs (docs/adapters.md). Add one, and ask for the model sql-v1:
 #   shoal distribute ./sql --label adapter-for=qwen3-8b
-# The annotation needs the Helm value byName.namespaces.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,4 +1,4 @@
-# vLLM on a GPU, in a namespace of the chart's value byName.namespaces. docs/vllm.md says how far this is tested.
+# vLLM on a GPU. docs/vllm.md says how far this is tested.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -205,7 +205,7 @@ e2e-fluid: tools iptables $(FLUID)/installed $(patsubst %,$(PLATFORM_TOOLS)/%/in
 # Lets real clients use the models of the annotation shoal.dev/use, on the newest and the oldest Kubernetes.
 .PHONY: e2e-by-name
 e2e-by-name: iptables $(patsubst %,$(PLATFORM_TOOLS)/%/installed,kubernetes-1.25 helm-3.14 containerd-1.6) #: test the annotations of Pods, also on an old cluster
-	SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) $(MAKE) --no-print-directory e2e-full ARGS="-run 'TestModelByName|TestDraft|TestCompileCache|TestAdmissionOutage|TestMovedBranch|TestOnlineAfterMovedBranch|TestUpgradeOfPackingRules|TestIdleKeepsCommit' $(ARGS)"
+	SHOAL_PLATFORMS=$(CURDIR)/$(PLATFORM_TOOLS) $(MAKE) --no-print-directory e2e-full ARGS="-run 'TestModelByName|TestDraft|TestCompileCache|TestAdmissionOutage|TestMovedBranch|TestOnlineAfterMovedBranch|TestEndpointInOwnImage|TestUpgradeOfPackingRules|TestIdleKeepsCommit' $(ARGS)"
 
 # sentence-transformers comes without its dependencies: the first command installs those that it needs to load a model.
 LIBRARIES := bin/libraries

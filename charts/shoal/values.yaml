@@ -62,8 +62,8 @@ hub:
   roles:
     # Namespaces whose ModelDistributions may use the roles of hub, packing Jobs and mirrors for buckets and ECR. `["*"]`: all. With `hub.packer=job`, the namespaces must exist
     namespaces: []
-    # The same for ACR. `[]`: none
-    acrNamespaces: ["*"]
+    # The same for ACR
+    acrNamespaces: []
     # Endpoints of buckets that get a role's credentials besides the cloud's own, such as `https://files.example.com` or `https://*.s3.example.com`
     endpoints: []
 
@@ -74,14 +74,14 @@ member:
   createNamespaces: false
 
 byName:
-  # Namespaces whose Pods may [name models in the annotation `shoal.dev/use`](../../docs/by-name.md). They have to exist. `["*"]`: all. Empty: none, and Shoal gets no rights for it
-  namespaces: []
+  # Namespaces whose Pods may [name models in the annotation `shoal.dev/use`](../../docs/by-name.md). They have to exist. `["*"]`: all but `kube-*` and Shoal's own. `auto`: the same, [if this installation can serve them](../../docs/by-name-limits.md#namespaces). `[]`: none, and Shoal gets no rights for it
+  namespaces: auto
   # Patterns of the sources that these Pods may name, such as `hf://Qwen/*` or `s3://models/*`. `*` matches any characters
   models: ["hf://*", "modelscope://*"]
   # Default of the option `weights` for new Pods. `one` [leaves out second copies of the weights](../../docs/files.md#one-copy-of-the-weights), `all` keeps them
   weights: all
-  # Whether an annotated Pod is refused while admission is down, so that [it never runs without its model](../../docs/by-name-limits.md#while-shoal-is-down). Before Kubernetes 1.30, Shoal evicts such Pods instead
-  enforce: false
+  # Whether an annotated Pod is refused in other namespaces and while admission is down, so that [it never runs without its model](../../docs/by-name-limits.md#while-shoal-is-down). Before Kubernetes 1.30, Shoal evicts such Pods instead
+  enforce: true
   # Whether nodes fetch a model from Hugging Face or ModelScope [before it is packed](../../docs/first-pod.md). The first Pod then starts sooner, and the source sends the model twice
   drafts: true
   # How many such models each namespace may have
@@ -103,8 +103,8 @@ byName:
   # Whether annotations may use the cloud roles that `hub.roles.namespaces` allows in their namespace
   roles: false
   onlineEndpoint:
-    # Whether Pods with `online=true`, and those that use ModelScope's library, get [a sidecar that keeps their commit when a branch moves](../../docs/online-pods.md). It replaces an `HF_ENDPOINT` or `MODELSCOPE_ENDPOINT` that their image sets
-    enabled: false
+    # Whether online Pods, and those that use ModelScope's library, get [a sidecar that keeps their commit when a branch moves](../../docs/online-pods.md)
+    enabled: true
     # CPU request and limit of that sidecar
     cpu: 100m
     # Memory request and limit of that sidecar, at least `64Mi`
@@ -229,7 +229,7 @@ registry:
   # Whether the hub runs the [built-in registry](../../docs/registries.md#use-the-built-in-registry), for models that name no other one. It runs on the nodes of `controller.nodeSelector` and `controller.tolerations`, unless it has its own
   enabled: true
   storage:
-    # Size of its volume. You can raise it later if the StorageClass allows that. It does not limit the disk of a node. Empty: a new volume gets 100Gi, or with `byName.namespaces` [room for twice `byName.maxSize`](../../docs/by-name-limits.md#large-models)
+    # Size of its volume. You can raise it later if the StorageClass allows that. It does not limit the disk of a node. Empty: a new volume gets 100Gi, or where Pods may name models [room for twice `byName.maxSize`](../../docs/by-name-limits.md#large-models)
     size: ""
     # Least size of a new volume while `size` is empty. Empty: 100Gi. Unlike `size`, it never changes an existing volume
     initialSize: ""

@@ -19,15 +19,15 @@ func TestTakeoverCommand(t *testing.T) {
 	}{
 		"a release": {
 			Config{Namespace: "ml", Release: "models"}, lost,
-			"helm upgrade models charts/shoal --namespace ml --reuse-values --set hub.id=" + lost,
+			"helm upgrade models charts/shoal --namespace ml --reset-then-reuse-values --set hub.id=" + lost,
 		},
 		"a subchart": {
 			Config{Release: "platform", Subchart: "models"}, lost,
-			"helm upgrade RELEASE PARENT-CHART --reuse-values --set models.hub.id=" + lost,
+			"helm upgrade RELEASE PARENT-CHART --reset-then-reuse-values --set models.hub.id=" + lost,
 		},
 		"a number": {
 			Config{}, "7",
-			"helm upgrade shoal charts/shoal --namespace shoal-system --reuse-values --set-string hub.id=7",
+			"helm upgrade shoal charts/shoal --namespace shoal-system --reset-then-reuse-values --set-string hub.id=7",
 		},
 		"a member that serves annotations": {
 			Config{ID: own, OnlyOwn: true}, lost,

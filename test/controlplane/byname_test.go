@@ -51,8 +51,8 @@ func TestByName(t *testing.T) {
 		_, err := s.try(t, "auth", "can-i", "create", "modeldistributions", controller, "--namespace", namespace)
 		return err == nil
 	}
-	if mayCreate("default") {
-		t.Error("the controller has the right by default")
+	if !mayCreate("other") {
+		t.Error("the controller lacks the right by default")
 	}
 	claim := func(name string) string {
 		return "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: " + modeluse.Model{Kind: "hf", Name: name}.ClaimName() +
@@ -116,6 +116,8 @@ func TestByName(t *testing.T) {
 	}
 	s.acceptsWhatParseDoes(t)
 
+	s.kubectl(t, "patch", "mutatingwebhookconfiguration/shoal-steering", "--patch", // as with byName.enforce=false
+		`{"webhooks":[{"name":"standby.shoal.dev","failurePolicy":"Ignore"}]}`)
 	pointTo("127.0.0.1:0")
 	await(t, func() string { return lacks(s.answer(t, vllm(use("o/a"), ""), "--dry-run=server"), "pod/vllm created") })
 	s.applyText(t, vllm(use("hf://o/late"), ""))

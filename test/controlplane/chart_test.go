@@ -149,6 +149,9 @@ func TestChartFlags(t *testing.T) {
 	}
 }
 
+// noAnnotations leaves out the webhook and the rights that the annotation shoal.dev/use needs.
+const noAnnotations = "--set-json=byName.namespaces=[]"
+
 // TestChartSteers: policies steer Pods where the cluster knows them, and the webhook elsewhere. Without steering, the
 // controller has none of the rights for it.
 func TestChartSteers(t *testing.T) {
@@ -167,7 +170,7 @@ func TestChartSteers(t *testing.T) {
 		"--set=steering.enabled=false,steering.strong=true": "",
 		"--set=member.enabled=false":                        "",
 	} {
-		out, _ := render(t, chart, strings.Fields(flags)...)
+		out, _ := render(t, chart, append(strings.Fields(flags), noAnnotations)...)
 		var has []string
 		for name, text := range parts {
 			if strings.Contains(out, text) {
@@ -302,7 +305,7 @@ func TestChartPermissions(t *testing.T) {
 		{"get", "", "secrets", "push-secret", "other", "default hub jobs"},
 		{"update", "", "configmaps", "shoal-ca", shoalNS, all},
 		{"update", "", "configmaps", "packing", shoalNS, hubs},
-		{"get", "", "configmaps", "settings", "team", none},
+		{"get", "", "configmaps", "settings", "team", "default"},
 		{"patch", ack, "modeldistributions", "m", "team", hubs},
 		{"update", ack, "modeldistributions/status", "m", "team", hubs},
 		{"delete", ack, "modeldistributions", "m", "team", none},

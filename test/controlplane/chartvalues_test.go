@@ -92,14 +92,17 @@ func chartWithOldValues(t *testing.T) string {
 }
 
 // TestChartIsRepeatable: Argo CD renders the chart again and again, and must see no difference. An upgrade with
-// --reuse-values gives the same objects as a new installation.
+// --reuse-values gives the same objects as a new installation that serves no annotation.
 func TestChartIsRepeatable(t *testing.T) {
 	t.Parallel()
-	first, _ := render(t, chart, "--set=hub.packer=job")
-	for name, dir := range map[string]string{"again": chart, "with the values of the last release": chartWithOldValues(t)} {
-		if out, _ := render(t, dir, "--set=hub.packer=job"); out != first {
-			t.Errorf("%s, the chart gives other objects", name)
-		}
+	const job = "--set=hub.packer=job"
+	first, _ := render(t, chart, job)
+	if again, _ := render(t, chart, job); again != first {
+		t.Error("again, the chart gives other objects")
+	}
+	want, _ := render(t, chart, job, noAnnotations, "--set=byName.enforce=false")
+	if out, _ := render(t, chartWithOldValues(t), job); out != want {
+		t.Error("with the values of the last release, the chart gives other objects")
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -236,6 +237,9 @@ func (s *surroundings) start(flags ...string) *hub {
 		}
 	}
 	args := append([]string{"controller", "--dir", s.dir, "--kubeconfig", s.account, "--admin", "127.0.0.1:0", "--recheck", "2s"}, s.reach...)
+	if !slices.ContainsFunc(flags, func(flag string) bool { return strings.HasPrefix(flag, "--acr-role-") }) {
+		args = append(args, "--acr-role-namespaces=*") // the example needs that role
+	}
 	cmd := exec.CommandContext(s.t.Context(), s.binary, append(args, flags...)...)
 	cmd.Env = append(os.Environ(), "ALIBABA_CLOUD_ACCESS_KEY_ID="+accessKey, "ALIBABA_CLOUD_ACCESS_KEY_SECRET="+accessPass, "HOME="+s.dir)
 	cmd.Env = append(cmd.Env, s.podEnv...)

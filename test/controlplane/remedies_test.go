@@ -55,7 +55,7 @@ func (s *server) advisee(t *testing.T) (u *remedy.User, dir string) {
 
 func (s *server) tryUpgrade(t *testing.T, flags ...string) (string, error) {
 	t.Helper()
-	args := []string{"upgrade", "shoal", chart, "--namespace", shoalNS, "--reuse-values", "--disable-openapi-validation"}
+	args := []string{"upgrade", "shoal", chart, "--namespace", shoalNS, "--reset-then-reuse-values", "--disable-openapi-validation"}
 	return helm(t, s.kubeconfig, append(args, flags...)...)
 }
 
@@ -95,9 +95,9 @@ func TestRemediesForReadme(t *testing.T) {
 		t.Error("there is no advice: the test shows nothing")
 	}
 	u.Await("prefer the nodes that have their model, by admission policies")
-	s.controllerMay(t, "no", "get", "secrets", "kube-public")
-	s.controllerMay(t, "yes", "get", "secrets", "default")
-	s.controllerMay(t, "yes", "create", "modeldistributions", "default")
+	s.kubectl(t, "create", "namespace", "new")
+	s.controllerMay(t, "yes", "get", "secrets", "new")
+	s.controllerMay(t, "yes", "create", "modeldistributions", "new")
 	s.shows(t, "standby.shoal.dev", "mutatingwebhookconfiguration", "shoal-steering", "-o", "jsonpath={.webhooks[*].name}")
 }
 
@@ -128,6 +128,7 @@ func TestRemediesForSecrets(t *testing.T) {
 		}
 	}))
 
+	u.Upgrade(noAnnotations, "--set=hub.roles.acrNamespaces={*}")
 	u.Follow("hub.clusterWide=false and hub.secretNamespaces=")
 	u.Follow("set hub.roles.acrNamespaces=")
 	s.controllerMay(t, "no", "get", "secrets", "kube-public")

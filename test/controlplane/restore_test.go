@@ -121,7 +121,7 @@ func (r *region) restoreOfOtherCluster(t *testing.T) {
 	s.kubectl(t, "delete", "mdist", "old")
 	r.gone(t, "modelreplica", "default.old")
 	s.applyText(t, strings.ReplaceAll(backup, id, "lost"))
-	s.shows(t, "If that hub is gone, run helm upgrade shoal charts/shoal --namespace "+shoalNS+" --reuse-values --set hub.id=lost",
+	s.shows(t, "If that hub is gone, run helm upgrade shoal charts/shoal --namespace "+shoalNS+" --reset-then-reuse-values --set hub.id=lost",
 		"mdist", "old", `--output=jsonpath={.status.conditions[?(@.type=="Ready")].message}`)
 	uid := s.get(t, "modelreplica", "default.old", "--output=jsonpath={.metadata.uid}")
 	create("new")

@@ -72,16 +72,16 @@ func TestChartRolesAndProxy(t *testing.T) {
 	const noACR = `"--acr-role-namespaces="`
 	for _, dir := range []string{chart, chartWithOldValues(t)} {
 		for flag, want := range map[string]map[string]int{
-			"--set=hub.packer=job":                  {"_PROXY": 0, "name: shoal-pack\n": 0, noACR: 0},
-			"--set-json=hub.roles.acrNamespaces=[]": {noACR: 1},
+			"--set=hub.packer=job":              {"_PROXY": 0, "name: shoal-pack\n": 0, noACR: 1},
+			"--set=hub.roles.acrNamespaces={a}": {noACR: 0, "--acr-role-namespaces=a": 1},
 			"--set=" + rolesAndProxy: {
 				"http://proxy.test:3128": 3, ".svc,.cluster.local,$(KUBERNETES_SERVICE_HOST),": 3, ",corp.test\n": 3,
 				"--packer-env=HTTPS_PROXY": 1, `injection: "on"`: 2, `injection: \"on\"`: 1,
 				"role: push": 1, "role: pack": 1, "role: pull": 1, "shoal.dev/identity": 2,
-				"--role-namespaces=default": 1, noACR: 0,
+				"--role-namespaces=default": 1, noACR: 1,
 			},
 		} {
-			out, err := helm(t, "", "template", "shoal", dir, flag)
+			out, err := helm(t, "", "template", "shoal", dir, flag, noAnnotations)
 			if err != nil {
 				t.Fatal(out, err)
 			}

@@ -11,31 +11,31 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
-// TestChartStandby: the standby exists with the annotation alone, and gets no rights of its own. Only byName.enforce
-// refuses Pods, or allows evictions.
+// TestChartStandby: the standby exists where Pods may name models, and gets no rights of its own. Pods are refused, or
+// else evicted, unless byName.enforce is false.
 func TestChartStandby(t *testing.T) {
 	t.Parallel()
-	const allow, old = "--set=byName.namespaces={default}", " --kube-version=1.29.0"
-	const enforce = allow + ",byName.enforce=true"
+	const enforce, lax, old = "--set=byName.namespaces={default}", " --set=byName.enforce=false", " --kube-version=1.29.0"
 	parts := map[string]string{
-		"standby": "- --standby\n", "refuses": "failurePolicy: Fail\n  timeoutSeconds", "right": "pods/eviction", "evicts": "--by-name-enforce",
+		"standby": "- --standby\n", "refuses": "failurePolicy: Fail\n  timeoutSeconds", "right": "pods/eviction", "flag": "--by-name-enforce",
+		"policy": "name: shoal-unserved\n",
 	}
 	for flags, want := range map[string]string{
-		"": "", "--set=byName.enforce=true": "", "--set=byName.enforce=true" + old: "",
-		allow: "standby", allow + old: "standby",
-		enforce: "refuses standby", enforce + old: "evicts right standby",
+		"": "policy refuses standby", enforce: "policy refuses standby", lax: "standby",
+		old: "flag", enforce + old: "flag right standby", enforce + old + lax: "standby",
+		"--set=byName.namespaces={*}" + old: "flag right standby", noAnnotations: "policy",
+		"--set=hub.enabled=false": "policy", "--set=member.enabled=false": "policy", "--set=registry.enabled=false": "policy",
+		"--set=hub.engine.name=karmada,hub.engine.secret=k": "policy", strictValues: "policy",
 	} {
-		for _, dir := range []string{chart, chartWithOldValues(t)} {
-			out, _ := render(t, dir, strings.Fields(flags)...)
-			var has []string
-			for name, text := range parts {
-				if strings.Contains(out, text) {
-					has = append(has, name)
-				}
+		out, _ := render(t, chart, strings.Fields(flags)...)
+		var has []string
+		for name, text := range parts {
+			if strings.Contains(out, text) {
+				has = append(has, name)
 			}
-			if slices.Sort(has); strings.Join(has, " ") != want {
-				t.Errorf("%s: the chart has %q, want %q", flags, has, want)
-			}
+		}
+		if slices.Sort(has); strings.Join(has, " ") != want {
+			t.Errorf("%s: the chart has %q, want %q", flags, has, want)
 		}
 	}
 
@@ -105,7 +105,7 @@ func TestStandby(t *testing.T) {
 			t.Errorf("%s: %s", object, wrong)
 		}
 	}
-	if wrong := lacks(try(vllm(use("hf://o/a"), ""), "--namespace=other"), created); wrong != "" {
+	if wrong := lacks(try(vllm(use("hf://o/a"), ""), "--namespace=other"), "does not serve", "byName.namespaces"); wrong != "" {
 		t.Errorf("in another namespace: %s", wrong)
 	}
 
@@ -133,6 +133,40 @@ func TestStandby(t *testing.T) {
 		const bundle = `--output=jsonpath={.webhooks[?(@.name=="standby.shoal.dev")].clientConfig}`
 		return lacks(s.kubectl(t, "get", "mutatingwebhookconfiguration/shoal-steering", bundle), "caBundle")
 	})
-	s.chart(t, "crds.enabled=false", "steering.strong=true")
+	s.chart(t, "crds.enabled=false", "steering.strong=true", "byName.namespaces=null", "byName.enforce=false")
 	await(t, func() string { return lacks(try(requiring), created) })
+}
+
+// TestDefaultValuesIgnoreNoAnnotation: none of Shoal's Pods runs, so each annotated Pod is refused, and no other object.
+func TestDefaultValuesIgnoreNoAnnotation(t *testing.T) {
+	t.Parallel()
+	s := newBareServer(t)
+	s.chart(t, "crds.enabled=false")
+	const unserved, down = "Shoal does not serve the annotation", `failed calling webhook "standby.shoal.dev"`
+	const template = `{metadata: {annotations: {shoal.dev/use: "hf://o/a"}}, spec: {restartPolicy: Never, containers: [{name: c, image: i}]}}`
+	s.kubectl(t, "create", "namespace", "new")
+	s.kubectl(t, "create", "namespace", "kube-other")
+	for namespace, refusal := range map[string]string{"new": down, "kube-other": unserved, "kube-system": unserved, shoalNS: unserved} {
+		s.kubectl(t, "create", "serviceaccount", "default", "--namespace", namespace)
+		try := func(object string) string {
+			return s.answer(t, object, "--dry-run=server", "--output=yaml", "--namespace", namespace)
+		}
+		await(t, func() string { return lacks(try(vllm(use("hf://o/a"), "")), refusal) })
+		for _, object := range []string{vllm("", ""), vllm(use("# hf://o/a"), "")} {
+			if wrong := lacks(try(object), "kind: Pod"); wrong != "" {
+				t.Errorf("%s: %s", namespace, wrong)
+			}
+		}
+		for kind, spec := range map[string]string{
+			"Job": "{template: " + template + "}", "CronJob": "{schedule: '@daily', jobTemplate: {spec: {template: " + template + "}}}",
+		} {
+			await(t, func() string {
+				got := try("{apiVersion: batch/v1, kind: " + kind + ", metadata: {name: a}, spec: " + spec + "}")
+				if refusal == unserved {
+					return lacks(got, "kind: "+kind, "Warning", unserved)
+				}
+				return lacks(got, "kind: "+kind)
+			})
+		}
+	}
 }

@@ -161,7 +161,7 @@ func TestDoctorNamesUnusedRights(t *testing.T) {
 			t.Errorf("%+v, want %q", found, want)
 		}
 	}
-	s.chart(t, "mirror.upstreams[0].name=docker.io")
+	s.chart(t, "mirror.upstreams[0].name=docker.io", "byName.namespaces={default}", "hub.roles.acrNamespaces={*}")
 	s.kubectl(t, "wait", "--for=condition=Established", "crd", "--all")
 	s.create(t, theSample(t, "one"))
 	const secrets, roles = "hub.secretNamespaces={default}", "hub.roles.acrNamespaces={default}"

@@ -97,7 +97,7 @@ func TestModelByNameUpgrade(t *testing.T) {
 	objects := func() string { return u.run("kubectl", "get", "mdist,pvc", "--output=jsonpath={..metadata.uid}") }
 	before := objects()
 
-	u.helm(charts.Version(), "upgrade", "shoal", "charts/shoal", "--reuse-values")
+	u.helm(charts.Version(), "upgrade", "shoal", "charts/shoal", "--reset-then-reuse-values")
 	u.awaitAdmission()
 	model.reads(t, u.client, annotated("default", "same", "hf://Acme/Kept"))
 	if now := objects(); now != before || u.hub.Sent(weights) != sent {

@@ -43,8 +43,11 @@ func TestModelByNameLimits(t *testing.T) {
 	}
 	models := func() string { return u.run("kubectl", "get", "mdist", "--all-namespaces", "--output=name") }
 
-	u.install(map[string]any{"hub": map[string]any{"packer": "job", "reach": map[string]string{"oss-cn-hangzhou.aliyuncs.com": bucket.reach[ossHost]}}})
-	early := waits("default", "early", "hf://Acme/Early", "no effect", "byName.namespaces")
+	u.install(map[string]any{
+		"hub":    map[string]any{"packer": "job", "reach": map[string]string{"oss-cn-hangzhou.aliyuncs.com": bucket.reach[ossHost]}},
+		"byName": map[string]any{"namespaces": []string{}, "enforce": false},
+	})
+	early := waits("default", "early", "hf://Acme/Early", "does not serve", "byName.namespaces")
 	u.upgrade(map[string]any{"byName": map[string]any{
 		"namespaces": []string{"default", "other"}, "models": []string{"hf://Acme/*", "modelscope://Acme/*", "oss://" + sampleBucket + "/*"},
 		"maxSize": "8Mi", "maxModels": 3, "idleTime": "5s", "maxIdleModels": 0,
@@ -53,7 +56,7 @@ func TestModelByNameLimits(t *testing.T) {
 	u.awaitAdmission()
 	hears(t, u.client, early, "is not mounted", "Create the Pod again")
 
-	awaitPod(t, u.client, waits("closed", "closed", "hf://Acme/Gated", "no effect in the namespace closed"), false)
+	awaitPod(t, u.client, waits("closed", "closed", "hf://Acme/Gated", "in the namespace closed"), false)
 	_, err := u.tryPod(annotated("default", "outside", "hf://Other/Model"))
 	u.expect(fmt.Sprint(err), "hf://Other/Model is not allowed", "byName.models")
 	if made := models(); made != "" {
@@ -84,7 +87,7 @@ func TestModelByNameLimits(t *testing.T) {
 		t.Errorf("the other namespace has %q, and the hub has sent %d bytes of the large model", got, u.hub.Sent("large.safetensors"))
 	}
 
-	// While Shoal is down, Pods start as they are.
+	// Without byName.enforce, and while Shoal is down, Pods start as they are.
 	u.run("kubectl", "--namespace", shoalNS, "scale", "deployment/shoal-controller", "deployment/shoal-standby", "--replicas=0")
 	u.await(func() error { _, err := u.tryPod(annotated("default", "probe", "wrong")); return err })
 	run(t, u.client, appPod("plain", readerImage, "", "serve"), false)

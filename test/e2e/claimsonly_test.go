@@ -26,7 +26,7 @@ func TestClaimsOnly(t *testing.T) {
 		t.Fatal("the peer has not configured containerd")
 	}
 
-	upgrade := []string{"helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reuse-values", "--set=peer.containerd.enabled=false"}
+	upgrade := []string{"helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reset-then-reuse-values", "--set=peer.containerd.enabled=false"}
 	p.expect(p.fails(upgrade...), "peer.containerd.restore=true")
 	for _, restore := range []string{"true", "false"} {
 		p.run(append(upgrade, "--set=peer.containerd.restore="+restore)...)

@@ -58,7 +58,7 @@ func TestClients(t *testing.T) {
 		commits[name] = l.hub.Commit(name, files)
 	}
 	l.install(map[string]any{"byName": map[string]any{
-		"namespaces": []string{"default"}, "weights": "one",
+		"weights":             "one",
 		"huggingFaceEndpoint": l.hub.HuggingFace, "modelScopeEndpoint": l.hub.ModelScope,
 	}})
 	l.awaitAdmission()
@@ -85,20 +85,6 @@ func TestClients(t *testing.T) {
 			expectIn(t, l.succeeds(t, pod), fmt.Sprintf("Acme/Words ['%s'] %d\n", commits["Acme/Words"], size))
 		}
 	})
-	t.Run("ModelScopeWarns", func(t *testing.T) {
-		pod := ofModelScope("warned", "from modelscope import snapshot_download as load\nload('"+scope+"', ignore_patterns='original/*')")
-		l.succeeds(t, pod)
-		hears(t, l.client, pod, "may ask ModelScope for "+scope, "byName.onlineEndpoint.enabled", "$(SHOAL_MODEL)")
-	})
-
-	l.upgrade(map[string]any{"byName": map[string]any{"onlineEndpoint": map[string]any{"enabled": true}}})
-	l.installation.await(func() error {
-		if pod, err := l.tryPod(annotated("default", "probe", "modelscope://"+scope+" online=true")); err != nil || len(pod.Spec.InitContainers) != 1 {
-			return fmt.Errorf("admission adds no sidecar: %w", err)
-		}
-		return nil
-	})
-
 	t.Run("ModelScopeAfterAChange", func(t *testing.T) {
 		l.succeeds(t, ofModelScope("before", "pass"))
 		edited, sent := maps.Clone(l.files[scope]), l.hub.Sent("model.safetensors")

@@ -39,7 +39,7 @@ type firstUser struct {
 	hubFault *atomic.Pointer[func(*http.Request) faults.Fault]
 }
 
-func newFirstUser(t *testing.T, nodes int) firstUser {
+func newFirstUser(t testing.TB, nodes int) firstUser {
 	t.Helper()
 	w := newWorld(t)
 	c, client := addCluster(t, w, "one", nodes)
@@ -115,7 +115,7 @@ func TestFirstModel(t *testing.T) {
 	forFolder = strings.Replace(forFolder, "./Qwen3-0.6B", inFolder.folder(t, "Qwen3-0.6B"), 1)
 
 	began := time.Now()
-	u.follow([]string{install + " " + allowByName + " --set byName.huggingFaceEndpoint=" + u.hub.HuggingFace})
+	u.follow([]string{install + " --set byName.huggingFaceEndpoint=" + u.hub.HuggingFace})
 	installed := time.Since(began)
 	first := func(t *testing.T, command string, model *sample) {
 		u, began := u.in(t), time.Now()

@@ -56,7 +56,7 @@ func TestGovernedCluster(t *testing.T) {
 			u.expect(tenant.fails("kubectl", "create", "--filename", u.file(governedPod("refused", "hf://Acme/Tiny"))), "standby.shoal.dev")
 			operator := u.advisee()
 			operator.Upgrade = func(flags ...string) {
-				u.run(append([]string{"helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reuse-values", "--wait"}, flags...)...)
+				u.run(append([]string{"helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reset-then-reuse-values", "--wait"}, flags...)...)
 			}
 			operator.Follow("set forwarder.enabled=true")
 			u.isHealthy()

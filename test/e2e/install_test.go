@@ -104,11 +104,8 @@ func (i *installation) state() string {
 	return text.String()
 }
 
-// The manual's installation from a checkout ends with allowByName, and applyByName follows it. readmeLines leaves both out.
-const (
-	allowByName = "--set 'byName.namespaces={default},byName.weights=one,byName.enforce=true'"
-	applyByName = "kubectl apply --filename examples/by-name.yaml"
-)
+// applyByName follows the manual's installation from a checkout. readmeLines leaves it out.
+const applyByName = "kubectl apply --filename examples/by-name.yaml"
 
 // readmeLines returns the commands of that installation: those that build Shoal, and the three that
 // bring a model into a Pod.
@@ -118,8 +115,8 @@ func readmeLines(t *testing.T) (build []string, install, distribute, pod string)
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := regexp.MustCompile("(?s)\n### Without a registry\n.*?```sh\n(.*?)\n```.*?```sh\n([^\n]+) " +
-		regexp.QuoteMeta(allowByName+"\n"+applyByName) + "\n```.*?```sh\n([^\n]+)\n([^\n]+)\n```").FindStringSubmatch(string(text))
+	found := regexp.MustCompile("(?s)\n### Without a registry\n.*?```sh\n(.*?)\n```.*?```sh\n([^\n]+)\n" +
+		regexp.QuoteMeta(applyByName) + "\n```.*?```sh\n([^\n]+)\n([^\n]+)\n```").FindStringSubmatch(string(text))
 	if found == nil {
 		t.Fatal("the section Without a registry of docs/install.md lacks the commands that build Shoal, or the three others")
 	}
@@ -303,7 +300,8 @@ func (i *installation) tryReceived(model string) (map[string]int64, error) {
 }
 
 // room is a value of the chart for machines with full disks, such as those that run tests.
-const room = "--set=peer.keepFree=1GiB"
+// It also lets all namespaces use the role for ACR, which the example needs.
+const room = "--set=peer.keepFree=1GiB,hub.roles.acrNamespaces={*}"
 
 // install installs Shoal with some values. It waits until the Pods are ready.
 func (i *installation) install(values map[string]any) {
@@ -314,7 +312,7 @@ func (i *installation) install(values map[string]any) {
 // upgrade changes some values. It waits until the Pods run with them.
 func (i *installation) upgrade(values map[string]any) {
 	i.t.Helper()
-	i.run("helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reuse-values", room, "--values", i.file(values), "--wait", "--timeout=5m")
+	i.run("helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reset-then-reuse-values", room, "--values", i.file(values), "--wait", "--timeout=5m")
 }
 
 // file writes an object to a file as JSON, which is also YAML.

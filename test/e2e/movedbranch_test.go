@@ -132,7 +132,7 @@ func (b movedBranch) has(pod string, want hubCommit) {
 	})
 	for name, content := range want.files {
 		sum := fmt.Sprintf("%x  ", sha256.Sum256(content))
-		b.expect(string(found), sum+"snapshots/"+want.id+"/"+name+"\n", sum+"/shoal/huggingface/models--Acme--C/files/"+name+"\n")
+		b.expect(string(found), sum+"snapshots/"+want.id+"/"+name+"\n", sum+"/shoal/models/"+claimOfHubModel(movedModel)+"/"+name+"\n")
 	}
 }
 
@@ -295,7 +295,9 @@ func (b movedBranch) testRefresh() {
 	third, began := b.commit("third", commitSize), time.Now()
 	out := b.run("bin/shoal", "refresh", user, "https://huggingface.co/Acme/C")
 	b.t.Logf("after %.1f s:\n%s", time.Since(began).Seconds(), out)
-	b.expect(out, "from "+second.id+" to "+third.id, "from "+first.id+" to "+third.id)
+	if strings.Count(out, "from "+second.id+" to "+third.id) != 2 {
+		b.t.Error("the two models of the branch have not moved together")
+	}
 	b.starts("newer", third)
 	b.has("old", first)
 	b.has("new", second)

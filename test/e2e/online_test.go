@@ -64,14 +64,13 @@ func TestOnlineAfterMovedBranch(t *testing.T) {
 	onHub["original/consolidated.00.pth"] = safetensors("original", 1<<20)
 	commit, ofGated := u.hub.Commit("Acme/Tiny", onHub), u.hub.Commit("Acme/Gated", gated)
 	u.hub.Restrict("Acme/Gated", modelhubtest.Gated)
-	u.install(map[string]any{"byName": map[string]any{"namespaces": []string{"default"}, "huggingFaceEndpoint": u.hub.HuggingFace}})
+	u.install(map[string]any{"byName": map[string]any{"huggingFaceEndpoint": u.hub.HuggingFace, "onlineEndpoint": map[string]any{"enabled": false}}})
 	u.awaitAdmission()
 	libraries := map[string]string{"earlier": os.Getenv("SHOAL_EARLIER_HUB_LIBRARY"), "present": os.Getenv("SHOAL_HUB_LIBRARY")}
 
 	// Without the sidecar, all clients work as long as the branch stays.
 	for name, library := range libraries {
-		pod := onlinePod("plain-"+name, library, loadOneFile)
-		pod.Spec.Containers[0].Env = append(pod.Spec.Containers[0].Env, corev1.EnvVar{Name: "HF_ENDPOINT", Value: u.hub.HuggingFace})
+		pod := u.onlinePod("plain-"+name, library, loadOneFile)
 		u.expect(logs(t, u.client, run(t, u.client, pod, true)), "/snapshots/"+commit+"/config.json")
 		hears(t, u.client, pod, "original/consolidated.00.pth", "weights=all")
 	}
@@ -88,7 +87,7 @@ func TestOnlineAfterMovedBranch(t *testing.T) {
 	u.hub.Commit("Acme/Tiny", onHub)
 
 	for name, library := range libraries {
-		pod := onlinePod(name, library, loadOnline, modelhubtest.Token)
+		pod := u.onlinePod(name, library, loadOnline, modelhubtest.Token)
 		if name == "earlier" { // a proxy that has no address, and is needed only for other hosts
 			host := strings.TrimPrefix(u.hub.HuggingFace[:strings.LastIndex(u.hub.HuggingFace, ":")], "http://")
 			pod.Spec.Containers[0].Env = append(pod.Spec.Containers[0].Env,
@@ -117,12 +116,12 @@ func TestOnlineAfterMovedBranch(t *testing.T) {
 }
 
 // onlinePod runs a script without root. Python comes from the node, with its libraries.
-func onlinePod(name, library, script string, args ...string) *corev1.Pod {
+func (u firstUser) onlinePod(name, library, script string, args ...string) *corev1.Pod {
 	pod := annotated("default", name, onlineSource)
 	pod.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: new(int64(1000))}
 	c := &pod.Spec.Containers[0]
 	c.Command, c.Args = []string{filepath.Join(library, "bin/python"), "-c", script}, args
-	c.Env = []corev1.EnvVar{{Name: "HOME", Value: "/tmp"}}
+	c.Env = []corev1.EnvVar{{Name: "HOME", Value: "/tmp"}, {Name: "HF_ENDPOINT", Value: u.hub.HuggingFace}}
 	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "home", MountPath: "/tmp"})
 	pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: "home", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}})
 	for i, dir := range []string{library, "/lib", "/lib64"} {

@@ -68,7 +68,7 @@ func testAdmissionOutage(t *testing.T, cfg platformConfig) {
 	o.checkLimitIsNamed("Acme/Large")
 
 	t.Log("an upgrade replaces controller and standby")
-	upgrade := o.command(within(t), "helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reuse-values",
+	upgrade := o.command(within(t), "helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reset-then-reuse-values",
 		"--set=byName.maxModels=11", "--wait")
 	upgraded := make(chan error, 1)
 	go func() { upgraded <- upgrade.Run() }()

@@ -73,7 +73,7 @@ func TestPublishedModels(t *testing.T) {
 	p.expect(want.Network, "connected")
 
 	_, install, _, _ := readmeLines(t)
-	p.follow([]string{strings.Join([]string{install, allowByName, room, "--set byName.huggingFaceEndpoint=" + relay.URL}, " ")})
+	p.follow([]string{strings.Join([]string{install, room, "--set byName.huggingFaceEndpoint=" + relay.URL}, " ")})
 	p.awaitAdmission()
 	pods := startOnEachNode(p, environment, models)
 	runExample(p, cache)
@@ -121,17 +121,17 @@ func withoutNetwork(p *platform, pod string, python []string) *exec.Cmd {
 	return p.command(wait.Within(p.t, publishedPatience), append(offline, python...)...)
 }
 
-func (p *platform) awaitAllPacked() {
-	p.t.Helper()
-	p.waitLong("--for=condition=Ready", "modeldistributions", "--all")
+func (i *installation) awaitAllPacked() {
+	i.t.Helper()
+	i.waitLong("--for=condition=Ready", "modeldistributions", "--all")
 }
 
 // waitLong runs kubectl wait for as long as a download of published models may take.
-func (p *platform) waitLong(args ...string) {
-	p.t.Helper()
-	cmd := p.command(p.t.Context(), append([]string{"kubectl", "wait", "--timeout=" + publishedPatience.String()}, args...)...)
+func (i *installation) waitLong(args ...string) {
+	i.t.Helper()
+	cmd := i.command(i.t.Context(), append([]string{"kubectl", "wait", "--timeout=" + publishedPatience.String()}, args...)...)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		p.t.Fatalf("%v\n%s\n%s", err, out, p.state())
+		i.t.Fatalf("%v\n%s\n%s", err, out, i.state())
 	}
 }
 

@@ -110,8 +110,8 @@ func TestReleaseProgram(t *testing.T) {
 	}
 }
 
-// TestReleaseInOneCommand: a stranger installs a published release with the README's command, and an annotated Pod runs.
-// make deploy then replaces it by the checkout. The node has no image of Shoal before.
+// TestReleaseInOneCommand: a stranger installs a published release with the README's command, and an annotated Pod
+// runs in a new namespace. make deploy then replaces it by the checkout. The node has no image of Shoal before.
 func TestReleaseInOneCommand(t *testing.T) {
 	released(t, "")
 	u := newFirstUser(t, 1)
@@ -143,11 +143,13 @@ func TestReleaseInOneCommand(t *testing.T) {
 	reads := func(name string) {
 		t.Helper()
 		u.awaitAdmission()
-		u.expect(logs(t, u.client, run(t, u.client, annotated("default", name, "hf://Acme/Tiny"), true)), fmt.Sprintf("%x", sha256.Sum256(weights)))
+		u.run("kubectl", "create", "namespace", name)
+		u.run("kubectl", "wait", "--for=create", "serviceaccount/default", "--namespace", name, "--timeout=3m")
+		u.expect(logs(t, u.client, run(t, u.client, annotated(name, name, "hf://Acme/Tiny"), true)), fmt.Sprintf("%x", sha256.Sum256(weights)))
 	}
 	reads("of-release")
 
-	slowly("", "make", "deploy", "REGISTRY="+home.Host+"/mine", "IMAGE_PLATFORMS=linux/"+runtime.GOARCH, "VALUES="+allowByName+values)
+	slowly("", "make", "deploy", "REGISTRY="+home.Host+"/mine", "IMAGE_PLATFORMS=linux/"+runtime.GOARCH, "VALUES="+values)
 	u.expect(u.run("kubectl", "get", "deployment/shoal-controller", "--namespace", shoalNS, "--output=wide"), home.Host+"/mine/shoal:")
 	reads("of-checkout")
 }

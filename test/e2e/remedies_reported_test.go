@@ -64,7 +64,7 @@ func (u firstUser) followSteps(t *testing.T, steps []remedyStep) {
 func (i *installation) operator() *remedy.User {
 	user := i.advisee()
 	user.Upgrade = func(flags ...string) {
-		i.run(append([]string{"helm", "upgrade", "shoal", "charts/shoal", "-n", shoalNS, "--reuse-values"}, flags...)...)
+		i.run(append([]string{"helm", "upgrade", "shoal", "charts/shoal", "-n", shoalNS, "--reset-then-reuse-values"}, flags...)...)
 		// Until then, the doctor may lack a finding only because a Pod has not reported yet.
 		i.run("kubectl", "rollout", "status", "-n", shoalNS, "daemonset,deployment", "--timeout=5m")
 	}

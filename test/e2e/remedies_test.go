@@ -123,7 +123,7 @@ func (u firstUser) followInstalled(t *testing.T) {
 	u.run(worker.Inside("/bin/sh", "-ec", "mkdir -p /var/lib/shoal; mount -t tmpfs -o size=1200M models /var/lib/shoal")...)
 	user := u.advisee()
 	user.Upgrade = func(flags ...string) {
-		u.run(append([]string{"helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reuse-values"}, flags...)...)
+		u.run(append([]string{"helm", "upgrade", "shoal", "charts/shoal", "--namespace", shoalNS, "--reset-then-reuse-values"}, flags...)...)
 	}
 	user.Shell(remedy.ReadmeInstallation(t, root, "charts/shoal") + " " + room + " --set byName.huggingFaceEndpoint=" + u.hub.HuggingFace)
 	first := newModel("first", 1<<20)

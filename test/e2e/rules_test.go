@@ -45,7 +45,7 @@ func TestUpgradeOfPackingRules(t *testing.T) {
 	}
 	before, sent := state(), u.hub.Sent("model.safetensors")
 
-	u.helm(charts.Version(), "upgrade", "shoal", "charts/shoal", "--reuse-values")
+	u.helm(charts.Version(), "upgrade", "shoal", "charts/shoal", "--reset-then-reuse-values")
 	u.awaitAdmission()
 	byRules2.reads(t, u.client, annotated("default", "upgraded", source))
 	if now, again := state(), u.hub.Sent("model.safetensors")-sent; now != before || again != 0 {

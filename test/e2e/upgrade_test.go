@@ -61,7 +61,7 @@ func TestUpgrade(t *testing.T) {
 		version string
 		args    []string
 	}{
-		{charts.Version(), []string{"upgrade", "shoal", "charts/shoal", "--reuse-values"}},
+		{charts.Version(), []string{"upgrade", "shoal", "charts/shoal", "--reset-then-reuse-values"}},
 		{lastVersion, []string{"rollback", "shoal", "1"}},
 		{charts.Version(), []string{"upgrade", "shoal", "charts/shoal", "--reset-values", room, "--values", values}},
 	} {

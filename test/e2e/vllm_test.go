@@ -28,7 +28,7 @@ func TestVLLM(t *testing.T) {
 	p := newPlatform(t, platformConfig{nodes: 1})
 	relay := startHubRelay(t, new(sample).listen(t), publishedHub)
 	_, install, _, _ := readmeLines(t)
-	p.follow([]string{strings.Join([]string{install, allowByName, room, "--set byName.huggingFaceEndpoint=" + relay.URL}, " ")})
+	p.follow([]string{strings.Join([]string{install, room, "--set byName.huggingFaceEndpoint=" + relay.URL}, " ")})
 	p.awaitAdmission()
 	importPrograms(t, librariesImage, cluster.Files{"/bin/sh": "/bin/sh"}, nil, p.cluster.Nodes...)
 
@@ -44,6 +44,15 @@ func TestVLLM(t *testing.T) {
 	// This Pod has no way to Hugging Face.
 	if got := askVLLM(p, vllmPod(t, "annotated", environment), environment); got != want {
 		t.Errorf("with Shoal:\n%s", got)
+	}
+	p.run("kubectl", "delete", "pod", "annotated", "--now")
+
+	// Admission cannot add --served-model-name to a script, so this Pod gets the endpoint.
+	scripted := vllmPod(t, "scripted", environment)
+	c = &scripted.Spec.Containers[0]
+	c.Command, c.Args = []string{"/bin/sh", "-c"}, []string{"exec " + strings.Join(slices.Concat(c.Command, c.Args), " ")}
+	if got := askVLLM(p, scripted, environment); got != want {
+		t.Errorf("in a script:\n%s", got)
 	}
 }
 

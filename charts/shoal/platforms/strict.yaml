@@ -1,10 +1,8 @@
 # Least privilege, on any platform: give this file after the platform's own. See docs/security.md, "Strict clusters".
 hub:
-  # The hub reads no Secret outside its own namespace, until you name namespaces in hub.secretNamespaces.
+  # The hub reads no Secret outside its own namespace, until you name namespaces in hub.secretNamespaces. No Pod can name
+  # a model, until you name namespaces in byName.namespaces.
   clusterWide: false
-  roles:
-    # No namespace uses the cloud roles of hub and mirrors, until you name it.
-    acrNamespaces: []
 steering:
   # Before Kubernetes 1.36, steering needs a webhook, with which the controller could change every new Pod. On later versions,
   # you can turn it on again: the controller then only labels nodes.

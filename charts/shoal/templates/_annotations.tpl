@@ -2,16 +2,25 @@
 
 {{/* The namespaces in which one of them is allowed, as JSON. */}}
 {{- define "shoal.annotationNamespaces" -}}
-{{ concat ((.Values.byName).namespaces | default list) ((.Values.compileCaches).namespaces | default list) | uniq | toJson }}
+{{ concat (include "shoal.byNameNamespaces" . | fromJsonArray) ((.Values.compileCaches).namespaces | default list) | uniq | toJson }}
 {{- end }}
 
 {{/* A CEL expression: the Pod has one that is allowed somewhere. Empty if none is. */}}
 {{- define "shoal.hasAnnotation" -}}
 {{- $any := list }}
-{{- range $name, $allowed := dict "use" (.Values.byName).namespaces "cache" (.Values.compileCaches).namespaces }}
+{{- range $name, $allowed := dict "use" (include "shoal.byName" .) "cache" (.Values.compileCaches).namespaces }}
 {{- if $allowed }}{{ $any = append $any (printf `object.metadata.?annotations[?"shoal.dev/%s"].hasValue()` $name) }}{{ end }}
 {{- end }}
 {{- join " || " $any }}
+{{- end }}
+
+{{/* Takes the chart, and "byName" or "compileCaches". Returns the namespaces of that section, as JSON. */}}
+{{- define "shoal.namespacesOf" -}}
+{{- if eq (last .) "byName" }}
+{{- include "shoal.byNameNamespaces" (first .) }}
+{{- else }}
+{{- ((first .).Values.compileCaches).namespaces | default list | toJson }}
+{{- end }}
 {{- end }}
 
 {{/* Takes the chart, a ClusterRole, and a section of the values. Gives the controller the role in the section's namespaces. */}}
@@ -19,7 +28,7 @@
 {{- $chart := first . }}
 {{- $role := index . 1 }}
 {{- $section := last . }}
-{{- $namespaces := (get $chart.Values $section).namespaces }}
+{{- $namespaces := include "shoal.namespacesOf" (list $chart $section) | fromJsonArray }}
 {{- range list "kube-system" "kube-node-lease" (include "shoal.namespace" $chart) }}
 {{- if has . $namespaces }}
 {{- fail (printf "\n\n%s.namespaces has %s, whose Pods Shoal never changes: remove it." $section .) }}

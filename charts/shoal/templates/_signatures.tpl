@@ -1,5 +1,5 @@
 {{/*
-How peers and the controller get the signature policy, and the hub its key. After "helm upgrade --reuse-values", any of the
+How peers, controller and standby get the signature policy, and the hub its key. After "helm upgrade --reuse-values", any of the
 values can be missing.
 
 An annotation of the Pod carries the policy, because a hub's controller can rewrite every ConfigMap of this namespace. A change

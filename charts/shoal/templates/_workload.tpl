@@ -66,7 +66,7 @@ Cluster Autoscaler removes no node with an emptyDir that is not named in the ann
 {{- with include "shoal.extraCAs" $workload }}
 {{- $_ := set $annotations "shoal.dev/extra-cas" (sha256sum .) }}{{/* a program reads them only when it starts */}}
 {{- end }}
-{{- if has (last .) (list "peer" "controller") }}
+{{- if has (last .) (list "peer" "controller" "standby") }}
 {{- with include "shoal.signaturePolicy" (first .) }}
 {{- $_ := set $annotations "shoal.dev/signature-policy" . }}{{/* see _signatures.tpl */}}
 {{- end }}

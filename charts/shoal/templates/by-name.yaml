@@ -26,7 +26,7 @@
 {{- if not .Values.member.enabled }}
 {{- fail "\n\nbyName.namespaces is set, but member.enabled is false, so no Pod of this cluster gets models. Set the value in the members instead." }}
 {{- end }}
-{{- if not (or (include "shoal.fleetRegistry" .) (and (include "shoal.hasRegistry" .) (not (include "shoal.engine" .)) (include "shoal.ownRegion" .))) }}
+{{- if not (include "shoal.hasRegistryForPods" .) }}
 {{- fail "\n\nbyName.namespaces needs byName.registry here (docs/by-name-fleet.md). The built-in registry serves only a cluster that is its own hub, with its own region, and without hub.engine." }}
 {{- end }}
 apiVersion: rbac.authorization.k8s.io/v1
@@ -80,9 +80,49 @@ spec:
 {{- end }}
 {{- end }}
 
+{{- /* Whether there is a registry for the models that Pods name: "true" or "". */ -}}
+{{- define "shoal.hasRegistryForPods" -}}
+{{- $builtIn := and (include "shoal.hasRegistry" .) (not (include "shoal.engine" .)) (include "shoal.ownRegion" .) }}
+{{- if or (include "shoal.fleetRegistry" .) $builtIn }}true{{ end }}
+{{- end }}
+
+{{- /* Why byName.namespaces=auto serves no namespace, or "". The text goes into a CEL string. */ -}}
+{{- define "shoal.byNameObstacle" -}}
+{{- if not .Values.member.enabled -}}
+this cluster is only a hub, and its nodes get no models
+{{- else if not (include "shoal.hasRegistryForPods" .) -}}
+this cluster needs the Helm value byName.registry for that
+{{- else if not (dig "clusterWide" true .Values.hub) -}}
+with hub.clusterWide=false, the Helm value byName.namespaces has to list the namespaces
+{{- else if not (include "shoal.hasPolicies" .) -}}
+before Kubernetes 1.30, the Helm value byName.namespaces has to list the namespaces, because the API server calls Shoal for all of their Pods
+{{- end }}
+{{- end }}
+
+{{- /* The namespaces whose Pods may name models, as JSON. "*" stands for all. */ -}}
+{{- define "shoal.byNameNamespaces" -}}
+{{- $given := (.Values.byName).namespaces | default list }}
+{{- if kindIs "string" $given }}
+{{- $given = empty (include "shoal.byNameObstacle" .) | ternary (list "*") list }}
+{{- end }}
+{{- toJson $given }}
+{{- end }}
+
 {{- /* Whether Pods may name models: "true" or "". */ -}}
 {{- define "shoal.byName" -}}
-{{- if (.Values.byName).namespaces }}true{{ end }}
+{{- if include "shoal.byNameNamespaces" . | fromJsonArray }}true{{ end }}
+{{- end }}
+
+{{- /* A CEL expression: Pods may name models in the namespace of the request. byname.Config.checkNamespace is the same. */ -}}
+{{- define "shoal.servesNamespace" -}}
+{{- $namespaces := include "shoal.byNameNamespaces" . | fromJsonArray -}}
+request.namespace in {{ without $namespaces "*" | toJson }}
+{{- if has "*" $namespaces }} || !request.namespace.startsWith("kube-") && request.namespace != {{ include "shoal.namespace" . | quote }}{{ end }}
+{{- end }}
+
+{{- /* Takes the CEL expression of some metadata, and is true if a line of its annotation has more than separators and a comment. */ -}}
+{{- define "shoal.namesModel" -}}
+{{ . }}.?annotations[?"shoal.dev/use"].orValue("").matches(r'(?m)^[][\s,"\x27-]*[^][\s,"\x27#-]')
 {{- end }}
 
 {{- /* The operator's registry for these models, or "". */ -}}
@@ -102,16 +142,16 @@ spec:
 
 {{- /* The flags of controller and standby. Values are missing after helm upgrade --reuse-values; the flags have the same defaults. */ -}}
 {{- define "shoal.byNameArgs" -}}
-{{- $flags := dict "namespaces" "namespaces" "models" "models" "endpoints" "endpoints" "roles" "roles" "idleTime" "idle-time"
+{{- $flags := dict "models" "models" "endpoints" "endpoints" "roles" "roles" "idleTime" "idle-time"
   "weights" "weights" "maxIdleModels" "max-idle-models" "undoTime" "undo-time"
   "maxModels" "max-models" "maxSize" "max-size" "huggingFaceEndpoint" "hugging-face" "modelScopeEndpoint" "modelscope" }}
-{{- range $name, $value := omit .Values.byName "enforce" "registry" "onlineEndpoint" "drafts" }}
+- {{ include "shoal.byNameNamespaces" . | fromJsonArray | join "," | print "--by-name-namespaces=" | quote }}
+{{- range $name, $value := omit .Values.byName "namespaces" "enforce" "registry" "onlineEndpoint" "drafts" }}
 - {{ printf "--by-name-%s=%s" (get $flags $name) (join "," $value) | quote }}
 {{- end }}
 - --by-name-drafts={{ dig "drafts" true .Values.byName }}
 {{- if (.Values.byName.onlineEndpoint).enabled }}
-- {{ print "--by-name-online-image=" (include "shoal.image" .) | quote }}
-- {{ print "--by-name-online-pull-secrets=" (join "," .Values.image.pullSecrets) | quote }}
+- --by-name-online-endpoint
 {{- range $name, $value := omit .Values.byName.onlineEndpoint "enabled" }}
 - {{ printf "--by-name-online-%s=%v" $name $value | quote }}
 {{- end }}

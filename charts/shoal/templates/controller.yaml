@@ -97,7 +97,7 @@ spec:
         - --by-name-release={{ .Release.Name }}
         - --by-name-release-namespace={{ .Release.Namespace }}
         {{- end }}
-        {{- if include "shoal.evicts" . }}
+        {{- if and (.Values.byName).enforce (not (include "shoal.hasPolicies" .)) }}
         - --by-name-enforce
         {{- end }}
         {{- with (.Values.compileCaches).namespaces }}
@@ -182,7 +182,7 @@ spec:
         {{- $roles := .Values.hub.roles | default dict }}
         - {{ printf "--role-namespaces=%s" (join "," $roles.namespaces) | quote }}
         - {{ printf "--role-endpoints=%s" (join "," $roles.endpoints) | quote }}
-        - {{ printf "--acr-role-namespaces=%s" (dig "acrNamespaces" (list "*") $roles | join ",") | quote }}
+        - {{ printf "--acr-role-namespaces=%s" (join "," $roles.acrNamespaces) | quote }}
         {{- range $host, $url := .Values.hub.reach }}
         - {{ printf "--reach=%s=%s" $host $url | quote }}
         {{- end }}

@@ -61,6 +61,9 @@ spec:
         {{- end }}
         {{- include "shoal.byNameArgs" . | trim | nindent 8 }}
         - {{ printf "--role-namespaces=%s" (join "," (.Values.hub.roles | default dict).namespaces) | quote }}
+        {{- if include "shoal.signaturePolicy" . }}
+        {{- include "shoal.signaturePolicyArg" . | nindent 8 }}
+        {{- end }}
         {{- include "shoal.extraArgs" (list . "standby") | nindent 8 }}
         {{- include "shoal.env" (list . list "standby") | nindent 8 }}
         ports:
@@ -74,6 +77,12 @@ spec:
         {{- include "shoal.resources" (list . "50m" "64Mi" "standby") | nindent 8 }}
         volumeMounts:
         {{- include "shoal.markerMount" . | nindent 8 }}
+        {{- if include "shoal.signaturePolicy" . }}
+        {{- include "shoal.signaturePolicyMount" . | nindent 8 }}
+        {{- end }}
       volumes:
       {{- include "shoal.markerVolume" . | nindent 6 }}
+      {{- if include "shoal.signaturePolicy" . }}
+      {{- include "shoal.signaturePolicyVolume" . | nindent 6 }}
+      {{- end }}
 {{- end }}

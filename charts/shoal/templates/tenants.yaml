@@ -41,7 +41,7 @@ and Argo CD, lookup finds nothing, not even kube-system. A parent chart may crea
 {{- if and (not $isSubchart) (lookup "v1" "Namespace" "" "kube-system") }}
 {{- $lists := dict }}
 {{- range $section := list "byName" "compileCaches" }}
-{{- $namespaces := (get $.Values $section | default dict).namespaces | default list }}
+{{- $namespaces := include "shoal.namespacesOf" (list $ $section) | fromJsonArray }}
 {{- if not (has "*" $namespaces) }}
 {{- $_ := set $lists (print $section ".namespaces") $namespaces }}
 {{- end }}

@@ -1,7 +1,7 @@
 {{- if include "shoal.hasWebhook" . }}
 {{- $namespace := include "shoal.namespace" . }}
 {{- $steers := eq (include "shoal.steers" .) "webhook" }}
-{{- $byName := include "shoal.byName" . }}
+{{- $byName := include "shoal.byNameNamespaces" . | fromJsonArray }}
 {{- $mayMount := print "has(object.spec.volumes) && object.spec.volumes.exists(v, has(v.persistentVolumeClaim) || has(v.image)"
   ` || v.?csi.?driver.orValue("") == "csi.shoal.dev")` }}
 {{- $use := `?annotations[?"shoal.dev/use"].hasValue()` }}
@@ -54,13 +54,15 @@ webhooks:
   sideEffects: None
   rules:
   - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [CREATE], scope: Namespaced}
-  {{- include "shoal.webhookNamespaces" (list . .Values.byName.namespaces) | nindent 2 }}
+  {{- include "shoal.webhookNamespaces" (list . $byName) | nindent 2 }}
   {{- if include "shoal.hasPolicies" . }}
   failurePolicy: {{ if .Values.byName.enforce }}Fail{{ else }}Ignore{{ end }}
   timeoutSeconds: 5 # it has no cache, and asks the API server about each model
   matchConditions:
-  - name: names-a-model # a line has more than separators and a comment
-    expression: object.metadata.?annotations[?"shoal.dev/use"].orValue("").matches(r'(?m)^[][\s,"\x27-]*[^][\s,"\x27#-]')
+  - name: served
+    expression: {{ include "shoal.servesNamespace" . | quote }}
+  - name: names-a-model
+    expression: {{ include "shoal.namesModel" "object.metadata" | quote }}
   - name: not-admitted # a copy of an admitted Pod may have another annotation, or lack the volumes
     expression: >-
       object.metadata.?annotations[?"shoal.dev/admitted"] != object.metadata.?annotations[?"shoal.dev/use"] ||
@@ -76,9 +78,11 @@ webhooks:
   - {apiGroups: [apps], apiVersions: [v1], resources: [deployments, statefulsets, daemonsets], operations: [CREATE, UPDATE], scope: Namespaced}
   - {apiGroups: [batch], apiVersions: [v1], resources: [jobs, cronjobs], operations: [CREATE, UPDATE], scope: Namespaced}
   - {apiGroups: [""], apiVersions: [v1], resources: [persistentvolumeclaims], operations: [CREATE], scope: Namespaced}
-  {{- include "shoal.webhookNamespaces" (list . .Values.byName.namespaces) | nindent 2 }}
+  {{- include "shoal.webhookNamespaces" (list . $byName) | nindent 2 }}
   {{- if include "shoal.hasPolicies" . }}
   matchConditions:
+  - name: served
+    expression: {{ include "shoal.servesNamespace" . | quote }}
   - name: concerns-a-model
     expression: >-
       object.metadata.?name.orValue("").startsWith("use-") || object.metadata.{{ $use }} ||

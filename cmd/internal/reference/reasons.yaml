@@ -373,7 +373,7 @@
     do: If the Pod needs other files, the message says how to get them.
   - name: ModelWarning
     in: Warning
-    means: The packing has [a warning](files.md#follow-the-warnings), or something in the Pod may keep its program from finding the model. Shoal never changes the annotation itself.
+    means: The packing has [a warning](files.md#follow-the-warnings), something in the Pod may keep its program from finding the model, or admission has [corrected the Pod](by-name.md#what-admission-corrects).
     who: owner
     do: Follow the message if the Pod does not work.
   - name: ModelFailed

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -24,7 +25,7 @@ const admittedAnnotation = "shoal.dev/admitted"
 // NewStandby returns the admission without the loop. It leaves the Pods alone that the controller has admitted.
 func NewStandby(apiServer client.Client, cfg Config) *Controller {
 	// The API server calls it only for allowed namespaces. During an upgrade, its own list could be out of date.
-	cfg.Namespaces = []string{"*"}
+	cfg.Namespaces = append(slices.Clone(cfg.Namespaces), "*")
 	return &Controller{cfg: cfg, client: apiServer, cache: apiServer, standby: true}
 }
 
@@ -35,9 +36,14 @@ func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace st
 		return nil, nil
 	}
 	if off := c.cfg.checkNamespace(namespace); off != nil {
+		if c.cfg.Enforce && podmodels.Missed(pod) {
+			return nil, off
+		}
 		return []string{off.Error()}, nil
 	}
+	rules := c.cfg.admissionIn(namespace)
 	modeluse.RecordWeights(pod, c.cfg.Weights)
+	added := rules.AddModels(pod)
 	models, err := modeluse.OfPod(pod.Annotations)
 	if err != nil {
 		return nil, err
@@ -48,7 +54,8 @@ func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace st
 		}
 	}
 	pod.Annotations[admittedAnnotation] = text
-	warnings, err = c.cfg.inject(pod, models)
+	warnings, err = rules.Inject(&pod.Spec, models)
+	warnings = append(added, warnings...)
 	modeluse.RecordWarnings(pod, warnings)
 	return warnings, err
 }

@@ -23,17 +23,17 @@ func TestOneMessageNamesAllValues(t *testing.T) {
 	n.admit("hf://o/70b")
 	n.settle(0, 1)
 	n.models[0].Status.NeededBytes = 141_100_000_000
-	n.settle(0, 1, "`helm upgrade shoal charts/shoal --namespace shoal-system --reuse-values "+
+	n.settle(0, 1, "`helm upgrade shoal charts/shoal --namespace shoal-system --reset-then-reuse-values "+
 		"--set byName.maxSize=132Gi,registry.storage.size=350Gi`", "shoal doctor --model-size 132GiB", "include and exclude")
 
 	n.cfg.Subchart = "ml"
-	n.settle(0, 1, "`helm upgrade RELEASE PARENT-CHART --reuse-values "+
+	n.settle(0, 1, "`helm upgrade RELEASE PARENT-CHART --reset-then-reuse-values "+
 		"--set ml.byName.maxSize=132Gi,ml.registry.storage.size=350Gi`")
 	n.cfg.Subchart = ""
 
 	n.models[0].Status.Warnings = []string{"original/ is a second copy. To save space, add: weights=one"}
 	n.cfg.Release, n.cfg.ReleaseNamespace, n.registry.volume = "models", "platform", 0
-	n.settle(0, 1, "`helm upgrade models charts/shoal --namespace platform --reuse-values --set byName.maxSize=132Gi`",
+	n.settle(0, 1, "`helm upgrade models charts/shoal --namespace platform --reset-then-reuse-values --set byName.maxSize=132Gi`",
 		"the node with the built-in registry", "To pack less, add to its entry in the annotation: weights=one")
 
 	n.cfg.MaxBytes = 132 * units.GiB

@@ -15,11 +15,12 @@ import (
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/signature"
 )
 
 // Policy is what the operator allows Pods to ask for. The zero value allows nothing.
 type Policy struct {
-	// Namespaces are those of the Pods. "*" stands for all.
+	// Namespaces are those of the Pods. "*" stands for all but kube-* and that of Shoal.
 	Namespaces []string
 	// Models are patterns for the addresses of sources, in which "*" matches any characters.
 	Models []string
@@ -27,7 +28,7 @@ type Policy struct {
 	Endpoints []string
 	// HuggingFace and ModelScope are the default endpoints of the model hubs. "" means their own.
 	HuggingFace, ModelScope string
-	// OnlineEndpoint answers for the model hubs in Pods that ask them, if it has an image.
+	// OnlineEndpoint answers for the model hubs in Pods that ask them.
 	OnlineEndpoint modeluse.Endpoint
 	// Roles lets Pods use the cloud roles that the ModelDistributions of their namespace may use.
 	Roles bool
@@ -35,8 +36,10 @@ type Policy struct {
 	Weights string
 	// Drafts lets Pods get a model from a model hub before it is packed. The mirrors have to know the controller.
 	Drafts bool
-	// Enforce makes sure that no Pod of these namespaces stays without the models that it names.
+	// Enforce makes sure that no Pod stays without the models that it names. From Kubernetes 1.30, the chart does that.
 	Enforce bool
+	// Signatures are the cluster's rules, or nil.
+	Signatures *signature.Policy
 	// MaxModels and MaxBytes limit the models of each namespace.
 	MaxModels int
 	MaxBytes  int64
@@ -66,16 +69,25 @@ type Config struct {
 	HubRoles cloud.Policy
 }
 
-// checkNamespace returns an error unless the Pods of a namespace may ask for models.
+// checkNamespace returns an error unless the Pods of a namespace may ask for models. The chart has the same rule.
 func (c *Config) checkNamespace(name string) error {
+	const unserved = "Shoal does not serve the annotation " + modeluse.Annotation + " in the namespace %s: %s"
+	isAmongAll := slices.Contains(c.Namespaces, "*") && !strings.HasPrefix(name, "kube-")
 	switch {
 	case name == c.Namespace || name == metav1.NamespaceSystem || name == corev1.NamespaceNodeLease:
-		return fmt.Errorf("the annotation %s has no effect in the namespace %s: use another one", modeluse.Annotation, name)
-	case !slices.Contains(c.Namespaces, name) && !slices.Contains(c.Namespaces, "*"):
-		return fmt.Errorf("the annotation %s has no effect in the namespace %s: "+
-			"add the namespace to Shoal's chart value byName.namespaces, and create the Pod again", modeluse.Annotation, name)
+		return fmt.Errorf(unserved, name, "use another one")
+	case !isAmongAll && !slices.Contains(c.Namespaces, name):
+		return fmt.Errorf(unserved, name, "add the namespace to Shoal's chart value byName.namespaces, and create the Pod again")
 	}
 	return nil
+}
+
+// admissionIn returns how the Pods of an allowed namespace are changed.
+func (c *Config) admissionIn(namespace string) modeluse.Admission {
+	return modeluse.Admission{
+		Mirrors: c.mirrors(), Endpoint: c.OnlineEndpoint, ChecksSignatures: c.Signatures.RuleFor(namespace) != nil,
+		Allows: func(m modeluse.Model) bool { return c.checkModel(namespace, m) == nil },
+	}
 }
 
 // checkModel returns an error unless the Pods of an allowed namespace may ask for m.
@@ -87,7 +99,7 @@ func (c *Config) checkModel(namespace string, m modeluse.Model) error {
 	case !c.allows(m):
 		return fmt.Errorf("%s is not allowed: choose a model that matches %q, or add it to Shoal's chart value byName.models",
 			m.Address(), c.Models)
-	case m.Endpoint != "" && !isEndpoint(c.mirror(m)) && !slices.ContainsFunc(c.Endpoints, isEndpoint):
+	case m.Endpoint != "" && !isEndpoint(c.mirrors()[m.Kind]) && !slices.ContainsFunc(c.Endpoints, isEndpoint):
 		return fmt.Errorf("%s: the endpoint %s is not allowed: add it to Shoal's chart value byName.endpoints", m.Address(), m.Endpoint)
 	case !c.Roles && triesRole(m) && c.HubRoles.Permit(namespace) == nil:
 		return fmt.Errorf("%s would be read with Shoal's cloud role: add secret=NAME, or set Shoal's chart value byName.roles", m.Address())
@@ -102,13 +114,13 @@ func triesRole(m modeluse.Model) bool {
 	return m.Secret == "" && !m.Kind.IsModelHub() && (m.Kind != modeluse.Image || cloud.IsECR(host))
 }
 
-// mirror returns the operator's endpoint for m, or "".
-func (c *Config) mirror(m modeluse.Model) string {
-	return map[modeluse.Kind]string{modeluse.HuggingFace: c.HuggingFace, modeluse.ModelScope: c.ModelScope}[m.Kind]
+// mirrors returns the operator's endpoints.
+func (c *Config) mirrors() map[modeluse.Kind]string {
+	return map[modeluse.Kind]string{modeluse.HuggingFace: c.HuggingFace, modeluse.ModelScope: c.ModelScope}
 }
 
 func (c *Config) specOf(m modeluse.Model) v1alpha1.ModelDistributionSpec {
-	return m.Spec(c.Cluster, c.mirror(m))
+	return m.Spec(c.Cluster, c.mirrors()[m.Kind])
 }
 
 // registriesOf returns the targets of a namespace's new models. None means the built-in registry.

@@ -25,7 +25,7 @@ func (p *planner) warn(requests []*request) {
 			if told[pod] || podstatus.Is(pod, corev1.PodReady) {
 				continue
 			}
-			key := [2]string{pod.Annotations[modeluse.Annotation], pod.Annotations[modeluse.WeightsAnnotation]}
+			key := [2]string{pod.Annotations[modeluse.Annotation] + " " + pod.Annotations[modeluse.AddedAnnotation], pod.Annotations[modeluse.WeightsAnnotation]}
 			if _, known := messages[key]; !known {
 				messages[key] = p.warningsFor(pod)
 			}
@@ -58,6 +58,7 @@ func (p *planner) tellLeftOut(requests []*request) {
 func (p *planner) warningsFor(pod *corev1.Pod) (messages []string) {
 	packed, _ := modeluse.OfPod(pod.Annotations)
 	written, _ := modeluse.Parse(pod.Annotations[modeluse.Annotation])
+	written = append(written, packed[len(written):]...) // to follow advice about an added model, the user has to list it
 	advice := make([][]modeluse.Advice, len(packed))
 	corrected := written
 	for i, m := range packed {

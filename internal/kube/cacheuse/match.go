@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 const (
@@ -98,6 +99,7 @@ func Models(pod *corev1.Pod, c *corev1.Container, lookUp ClaimLookup) (models []
 	for _, m := range c.VolumeMounts {
 		v := volumeOf(&pod.Spec, m)
 		switch claim := v.PersistentVolumeClaim; {
+		case modeluse.RepeatsCache(m): // the models of saved caches lack it
 		case claim != nil:
 			if digest, isModel := lookUp(claim.ClaimName); isModel || claim.ReadOnly || m.ReadOnly {
 				models = append(models, strings.TrimSuffix(path.Join(claim.ClaimName, m.SubPath)+"@"+digest, "@"))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/compilecache"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 // mountPoints are where a container has the Pod's copy. around are its own mounts that contain inVolumes.
@@ -79,7 +80,10 @@ func freePath(spec *corev1.PodSpec, engine *corev1.Container, at string) error {
 		return nil
 	}
 	m := engine.VolumeMounts[i]
-	if volumeOf(spec, m).EmptyDir == nil || countMounts(m.Name, slices.Concat(spec.InitContainers, spec.Containers)...) > countMounts(m.Name, *engine) {
+	users := slices.DeleteFunc(slices.Concat(spec.InitContainers, spec.Containers), func(c corev1.Container) bool {
+		return modeluse.IsSidecar(c.Name) // it only repeats the mounts of its container
+	})
+	if volumeOf(spec, m).EmptyDir == nil || countMounts(m.Name, users...) > countMounts(m.Name, *engine) {
 		return fmt.Errorf("the volume %s is mounted at %s: remove that mount", m.Name, at)
 	}
 	engine.VolumeMounts = slices.Delete(engine.VolumeMounts, i, i+1)

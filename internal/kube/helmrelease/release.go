@@ -21,9 +21,9 @@ type Release struct {
 func (r Release) Upgrade(flag string, values ...string) string {
 	if r.Subchart != "" {
 		prefix := r.Subchart + "."
-		return fmt.Sprintf("helm upgrade RELEASE PARENT-CHART --reuse-values %s %s",
+		return fmt.Sprintf("helm upgrade RELEASE PARENT-CHART --reset-then-reuse-values %s %s",
 			flag, prefix+strings.Join(values, ","+prefix))
 	}
-	return fmt.Sprintf("helm upgrade %s charts/shoal --namespace %s --reuse-values %s %s",
+	return fmt.Sprintf("helm upgrade %s charts/shoal --namespace %s --reset-then-reuse-values %s %s",
 		cmp.Or(r.Name, "shoal"), cmp.Or(r.Namespace, "shoal-system"), flag, strings.Join(values, ","))
 }

@@ -17,7 +17,7 @@ func TestAdaptersGetTheirBaseModel(t *testing.T) {
 	inBucket := plainFolder + "/" + Model{Kind: S3, Name: "bucket/m"}.ClaimName()
 	for _, c := range []struct{ name, annotation, argument, base, path, wantBase, wantPath string }{
 		{"nothing typed", "hf://o/m", "o/m", "", "", "o/m", inCache + "snapshots/{commit}"},
-		{"served from the variable", "hf://o/m", "--model=$(SHOAL_MODEL)", "", "", "o/m", inCache + "files"},
+		{"served from the variable", "hf://o/m", "--model=$(SHOAL_MODEL)", "", "", "o/m", "/shoal/models/use-m-4e55db912a44f1e2"},
 		{"a file of the model", "hf://o/m", "$(SHOAL_MODEL)/chat.jinja", "", "", "o/m", inCache + "snapshots/{commit}"},
 		{"served from its path", "hf://o/m path=/model", "/model/", "", "", "o/m", "/model/"},
 		{"online", "hf://o/m online=true", "o/m", "", "", "o/m", "o/m"},

@@ -2,6 +2,7 @@ package modeluse
 
 import (
 	"cmp"
+	"fmt"
 	"path"
 	"regexp"
 	"slices"
@@ -34,8 +35,9 @@ var (
 	// libraryCall and engineOption match a repository that a library or an engine loads. A longer path is none.
 	libraryCall = regexp.MustCompile(`\b(?:from_pretrained|SentenceTransformer|CrossEncoder)\(\s*\\?["'](` +
 		repository + `)\\?["']`)
-	engineOption = regexp.MustCompile(`(?:\bvllm +serve +|--(?:model|tokenizer)(?:[-_]path)?[ =]+)` + quote +
-		`(` + repository + `)(?:$|[\s"':])`)
+	engineOption = regexp.MustCompile(`(?:\bvllm +serve +|--(?:(?:speculative[-_](?:draft[-_])?)?model|tokenizer)(?:[-_]path)?[ =]+|` +
+		`--speculative[-_]config[ =][^}]*?"model\\?" *: *)` + quote +
+		`(` + repository + `)(?:$|[\s\\"':])`)
 	// localPath matches the relative paths that look like the name of a repository.
 	localPath = regexp.MustCompile(`^(models?|outputs?|checkpoints?|data|weights)/|\.gguf$`)
 	// hubCommand matches the other commands of Hugging Face that always send requests.
@@ -78,43 +80,63 @@ func (p *program) fillsFolder() bool {
 	return stackDownloader.MatchString(p.Image + " " + p.line)
 }
 
-// checkOfflineDownloader warns about a program that needs Hugging Face, and cannot reach it any more.
-func (p *program) checkOfflineDownloader() (warned bool) {
-	const remedy = "add online=true, or name only the other containers with container="
-	if !p.isOffline() {
-		return false
-	}
+// need is something that a program does, and that fails while it is offline.
+type need struct {
+	// action completes "so that it can". It is "" if the program seems to need nothing.
+	action string
+	// remedy comes before those that all needs have.
+	remedy    string
+	isCertain bool
+}
+
+func (p *program) needOfNetwork() need {
 	unlisted, ofModelScope := p.firstUnlisted(), p.unlistedIn(modelScopeCommand)
 	importsModelScope := modelScopeImport.MatchString(p.line)
 	if importsModelScope { // its functions have the same names
 		unlisted, ofModelScope = "", cmp.Or(ofModelScope, unlisted)
 	}
 	usesModelScope := importsModelScope || modelScopeCommand.MatchString(p.line) // which is never offline
-	namesListed := slices.ContainsFunc(p.words, p.lists)
-	seemsToDownload := !clientCall.MatchString(p.line) && strings.Contains(p.Name+" "+path.Base(p.Image), "download")
-	switch {
+	hasScopeCache := slices.ContainsFunc(p.models, func(m Model) bool { return m.Kind == ModelScope }) &&
+		cmp.Or(p.value(clients[ModelScope].variable), clients[ModelScope].folder) == clients[ModelScope].folder
+	callsClient := clientCall.MatchString(p.line)
+	switch quantized := slices.IndexFunc(p.models, p.asksVLLMForQuantization); {
 	case kernelsOfHub.MatchString(p.text):
-		p.warn("is offline, so it cannot fetch kernels from Hugging Face: %s", remedy)
+		return need{"fetch kernels from Hugging Face", "", true}
 	case otherType.MatchString(unlisted):
-		p.warn("is offline, so it cannot download %.200s: %s", unlisted, remedy)
+		return need{fmt.Sprintf("download %.200s", unlisted), "", true}
 	case unlisted != "":
-		p.warn("is offline, so it cannot download %.200s: list that too, %s", unlisted, remedy)
-	case ofModelScope != "" && !p.fillsFolder() && p.value(clients[ModelScope].variable) == clients[ModelScope].folder:
-		p.warn("can download %.200s into its cache only as root: list that too, %s", ofModelScope, remedy)
+		return need{fmt.Sprintf("download %.200s", unlisted), "list that too, ", true}
+	case ofModelScope != "" && !p.fillsFolder() && hasScopeCache:
+		return need{fmt.Sprintf("download %.200s into its cache without being root", ofModelScope), "list that too, ", true}
 	case hubCommand.MatchString(p.line):
-		p.warn("is offline, so it cannot run %s: %s", hubCommand.FindString(p.line), remedy)
+		return need{"run " + hubCommand.FindString(p.line), "", true}
 	case login.MatchString(p.line):
-		p.warn("is offline, so it cannot log in to Hugging Face: remove the login, %s", remedy)
-	case p.fillsFolder() && namesListed:
-		p.warn("is offline, and downloads a listed model into a folder: " +
-			"remove that step, and mount the model there with path=FOLDER")
+		return need{"log in to Hugging Face", "remove the login, ", true}
+	case quantized >= 0:
+		return need{"find a quantization of " + p.models[quantized].Name + " for vLLM", "", true}
+	case p.fillsFolder() && slices.ContainsFunc(p.words, p.lists):
+		return need{"download a listed model into a folder", "mount the model there with path=FOLDER instead, ", callsClient}
 	case usesModelScope:
-		return false
-	case p.fillsFolder() || seemsToDownload:
-		p.warn("is offline, so it cannot download from Hugging Face: if it has to, %s", remedy)
-	default:
+		return need{}
+	case p.fillsFolder() || !callsClient && strings.Contains(p.Name+" "+path.Base(p.Image), "download"):
+		return need{"download from Hugging Face", "if it has to, ", callsClient}
+	}
+	return need{}
+}
+
+// asksVLLMForQuantization reports whether vLLM gets NAME:QUANT. Offline, it takes the whole word for the name of a
+// repository. llama.cpp does not.
+func (p *program) asksVLLMForQuantization(m Model) bool {
+	return m.Kind.IsModelHub() && strings.Contains(p.text, m.Name+":") && !p.namesFolder(m) && strings.Contains(p.Image+p.text, "vllm")
+}
+
+// checkOfflineDownloader warns about a program that needs Hugging Face, and cannot reach it any more.
+func (p *program) checkOfflineDownloader() (warned bool) {
+	need := p.needOfNetwork()
+	if !p.isOffline() || need.action == "" {
 		return false
 	}
+	p.warn("is offline, so it cannot %s: %sadd online=true, or name only the other containers with container=", need.action, need.remedy)
 	return true
 }
 
@@ -122,18 +144,21 @@ func (p *program) checkOfflineDownloader() (warned bool) {
 // not get it. It is "" if none is known.
 func (p *program) firstUnlisted() string {
 	name := cmp.Or(p.unlistedIn(clientCall), p.unlistedIn(libraryCall))
+	for _, r := range p.engineRepositories() {
+		if !p.listsInAnyCase(r.name) {
+			name = cmp.Or(name, r.name)
+		}
+	}
 	if p.mayRunVLLM() || p.mayRunSGLang() { // other programs have the same options for the models of services
 		return cmp.Or(name, p.unlistedIn(engineOption))
 	}
 	return name
 }
 
-// unlistedIn returns the first group of a match of call that names no listed model. checkSpelling reports another case.
+// unlistedIn returns the first group of a match of call that names no listed model.
 func (p *program) unlistedIn(call *regexp.Regexp) string {
 	for _, match := range call.FindAllStringSubmatch(p.line, -1) {
-		name := match[1]
-		isIt := func(m Model) bool { return m.Kind.IsModelHub() && strings.EqualFold(m.Name, name) }
-		if name != "" && !localPath.MatchString(name) && !slices.ContainsFunc(p.models, isIt) {
+		if name := match[1]; name != "" && !localPath.MatchString(name) && !p.listsInAnyCase(name) {
 			return name
 		}
 	}

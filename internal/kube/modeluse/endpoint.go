@@ -3,14 +3,11 @@ package modeluse
 import (
 	"fmt"
 	"path"
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/shoal-project/shoal/internal/kube/helper"
 )
 
 const (
@@ -32,87 +29,111 @@ const (
 // Endpoint is the sidecar that answers for a model hub in the Pods that ask it (ADR 48). It gives listed
 // models their mounted commit, and forwards all other requests. The zero value adds none.
 type Endpoint struct {
-	// Image is Shoal's image, and PullSecrets are Secrets for it in the Pod's namespace.
-	Image       string
-	PullSecrets []string
-	// Resources are both the requests and the limits of a sidecar.
+	Enabled bool
+	// Resources are the requests and the limits of a sidecar.
 	Resources corev1.ResourceList
 	// NoSidecars means that the cluster would take a sidecar for an init container that never ends.
 	NoSidecars bool
-	// ModelScope is the address of ModelScope for containers without one of their own, or "" for the default.
-	ModelScope string
 }
 
-// Add leads the containers that ask a model hub to a sidecar, after the function Inject. upstream is the address of
-// Hugging Face for containers without one of their own, or "" for the default. A second call changes nothing.
-func (e Endpoint) Add(spec *corev1.PodSpec, models []Model, upstream string) (warnings []string) {
-	models = slices.Clone(models)
-	for i := range models {
-		models[i].Variable = variableOf(models, i)
-	}
-	upstreams := map[Kind]string{HuggingFace: upstream, ModelScope: e.ModelScope}
-	askers := askersOfModelScope(spec, models)
-	var added []sidecar
-	for i, c := range containersOf(spec) {
-		var own []sidecar
-		for _, kind := range []Kind{HuggingFace, ModelScope} {
-			wanted := c.sidecarFor(kind, models, upstreams[kind])
-			if wanted == nil || !e.admits(c, kind, models, askers) {
-				continue
+// meshContainers are added by service meshes and Knative. They ask no model hub.
+var meshContainers = []string{"istio-init", "istio-proxy", "istio-validation", "linkerd-init", "linkerd-proxy", "queue-proxy"}
+
+// addSidecars leads each container that asks a model hub to a sidecar of its own. Containers cannot share one, because
+// their images may name different hubs. The Pod has its mounts and variables.
+func (a Admission) addSidecars(spec *corev1.PodSpec, models []Model) (warnings []string) {
+	askers, port := askersOfModelScope(spec, models), int32(firstPort-1)
+	before := map[string][]corev1.Container{} // by the name of their user
+	for _, p := range programsOf(spec, models) {
+		var ports [2]int32
+		hubs := [2]Kind{HuggingFace, ModelScope}
+		for i, hub := range hubs {
+			listed := p.modelsByName(hub)
+			if len(listed) > 0 && !p.hasSidecar(clients[hub]) && a.Endpoint.admits(p, listed[0], askers) {
+				port = freePort(spec, port+1)
+				p.openCaches(listed)
+				ports[i], before[p.Name] = port, append(before[p.Name], a.sidecarOf(p, listed, port))
 			}
-			// Containers with the same models and the same way to the hub share a sidecar.
-			at := slices.IndexFunc(added, func(s sidecar) bool { return reflect.DeepEqual(s.needs, wanted) })
-			if at < 0 {
-				at = len(added)
-				added = append(added, sidecar{kind, wanted, helper.SecurityOf(c.Container), freePort(spec, added), i})
+		}
+		for i, port := range ports { // only now, because it changes the variables that sidecars copy
+			if port != 0 {
+				p.useEndpoint(clients[hubs[i]], port)
 			}
-			own = append(own, added[at])
 		}
-		for _, s := range own { // only now, because it changes the variables that sidecars copy
-			c.useEndpoint(clients[s.kind], s.port)
-		}
-		warnings = append(warnings, c.warnings...)
+		warnings = append(warnings, p.warnings...)
 	}
-	inits, resources := len(spec.InitContainers), e.resourcesIn(spec)
-	for _, s := range slices.Backward(added) {
-		spec.InitContainers = slices.Insert(spec.InitContainers, min(s.before, inits), s.container(e.Image, resources))
-		helper.AddPullSecrets(spec, e.PullSecrets)
+	if len(before) == 0 {
+		return warnings
 	}
+	var inits []corev1.Container
+	for _, c := range spec.InitContainers {
+		inits = append(append(inits, before[c.Name]...), c)
+	}
+	for _, c := range spec.Containers {
+		inits = append(inits, before[c.Name]...)
+	}
+	spec.InitContainers = inits
+	addProgramVolume(spec)
 	return warnings
 }
 
-// admits reports whether c needs a sidecar for a hub, and can have one. If c is likely to fail without, it gets a warning.
-func (e Endpoint) admits(c *container, kind Kind, models []Model, askers map[string]Model) bool {
-	asked, isAsker := askers[c.Name]
-	asksModelScope := isAsker && kind == ModelScope
-	if !asksModelScope && !c.setsOnline() {
+// modelsByName returns the models of a hub that the container's cache shows.
+func (p *program) modelsByName(hub Kind) (shown []Model) {
+	for _, m := range p.models {
+		isRepeated := slices.ContainsFunc(shown, func(other Model) bool { return other.Name == m.Name })
+		if m.Kind == hub && !isRepeated && !p.leavesNameToOther(m, p.models) {
+			shown = append(shown, m)
+		}
+	}
+	return shown
+}
+
+// openCaches lets a container download other models of the same hub. ModelScope's library does that without online=true.
+func (c *container) openCaches(listed []Model) {
+	for _, m := range listed {
+		client := clients[m.Kind]
+		cache := path.Clean(c.value(client.variable))
+		for _, folder := range client.hub.Folders(m.Name) {
+			c.openCache(cache, path.Dir(path.Join(cache, folder)))
+		}
+	}
+}
+
+// admits reports whether a program needs a sidecar for the hub of m, and can have one. If it is likely to fail without,
+// it gets a warning.
+func (e Endpoint) admits(p *program, m Model, askers map[string]Model) bool {
+	asked, isAsker := askers[p.Name]
+	asksModelScope := isAsker && m.Kind == ModelScope
+	if !asksModelScope && !p.setsOnline() || slices.Contains(meshContainers, p.Name) {
 		return false
 	}
-	obstacle := e.obstacleFor(c, clients[kind])
-	switch {
+	switch obstacle := e.obstacleIn(p.pod); {
 	case obstacle == "":
 		return true
 	case asksModelScope:
-		c.warn("may ask ModelScope for %s, because that library has no offline mode, and %s. It fails when the "+
+		p.warn("may ask ModelScope for %s, because that library has no offline mode, and %s. It fails when the "+
 			"repository changes, or if files were left out: give its program $(%s) instead of the name, or pass "+
 			"local_files_only=True", asked.Name, obstacle, asked.Variable)
-	case kind == HuggingFace && e.Image != "":
-		first := slices.IndexFunc(models, func(m Model) bool { return m.Kind == HuggingFace && m.isFor(c.Name) })
-		c.warn("asks Hugging Face itself, because %s. It fails when the branch of a listed model moves: "+
-			"give its program $(%s) instead of the name", obstacle, models[max(first, 0)].Variable)
+	case m.Kind == HuggingFace && e.Enabled:
+		p.warn("asks Hugging Face itself, because %s. It fails when the branch of a listed model moves: "+
+			"give its program $(%s) instead of the name", obstacle, m.Variable)
 	}
 	return false
 }
 
-// sidecar is one endpoint of a Pod.
-type sidecar struct {
-	kind Kind
-	// needs has the arguments, variables and mounts that follow from its users.
-	needs    *corev1.Container
-	security *corev1.SecurityContext
-	port     int32
-	// before is the index of its first user in containersOf.
-	before int
+func (e Endpoint) canServe(spec *corev1.PodSpec) bool { return e.obstacleIn(spec) == "" }
+
+// obstacleIn returns why a Pod cannot have a sidecar, or "".
+func (e Endpoint) obstacleIn(spec *corev1.PodSpec) string {
+	switch {
+	case !e.Enabled:
+		return "the Helm value byName.onlineEndpoint.enabled is false"
+	case e.NoSidecars:
+		return "Shoal's endpoint needs Kubernetes 1.29"
+	case spec.HostNetwork:
+		return "with hostNetwork, the whole node could use Shoal's endpoint"
+	}
+	return ""
 }
 
 func endpointURL(port int32) string { return fmt.Sprintf("http://%s:%d", loopback, port) }
@@ -122,68 +143,21 @@ func (cl client) sidecarPrefix() string { return "shoal-" + cl.short + "-" }
 
 func (cl client) sidecarName(port int32) string { return cl.sidecarPrefix() + strconv.Itoa(int(port)) }
 
-// sidecarCache has the models of a sidecar. In Shoal's image, /shoal is the program.
-func (cl client) sidecarCache() string { return "/" + cl.short }
-
-func isSidecar(name string) bool {
+// IsSidecar reports whether a container with this name is an endpoint.
+func IsSidecar(name string) bool {
 	return strings.HasPrefix(name, clients[HuggingFace].sidecarPrefix()) ||
 		strings.HasPrefix(name, clients[ModelScope].sidecarPrefix())
 }
 
-// sidecarFor returns sidecar.needs for c, or nil if it has no model of that hub, or a sidecar already.
-func (c *container) sidecarFor(kind Kind, models []Model, upstream string) *corev1.Container {
-	client, needs := clients[kind], &corev1.Container{}
+// hasSidecar reports whether an earlier admission has led the container to a sidecar.
+func (c *container) hasSidecar(client client) bool {
 	port, isLocal := strings.CutPrefix(c.value(client.endpoint), "http://"+loopback+":")
 	isOurs := func(other corev1.Container) bool { return other.Name == client.sidecarPrefix()+port }
-	hasSidecar := isLocal && slices.ContainsFunc(c.pod.InitContainers, isOurs)
-	if hasSidecar || c.isExempt() {
-		return nil
-	}
-	for _, m := range models {
-		if m.Kind != kind {
-			continue
-		}
-		folder := client.hub.Folders(m.Name)[0]
-		shown := c.mountAround(path.Join(c.value(client.variable), folder))
-		if shown.Name == m.ClaimName() && !slices.Contains(needs.Args, m.Name) {
-			shown.MountPath = path.Join(client.sidecarCache(), folder)
-			needs.Args, needs.VolumeMounts = append(needs.Args, m.Name), append(needs.VolumeMounts, shown)
-		}
-	}
-	if len(needs.Args) == 0 {
-		return nil
-	}
-	if kind == ModelScope {
-		needs.Args = append(needs.Args, "--modelscope")
-	}
-	if upstream != "" {
-		needs.Args = append(needs.Args, "--upstream="+upstream)
-	}
-	c.copyNetworkSettings(client, needs)
-	return needs
+	return isLocal && slices.ContainsFunc(c.pod.InitContainers, isOurs)
 }
 
-// obstacleFor returns why a container cannot have a sidecar, or "".
-func (e Endpoint) obstacleFor(c *container, client client) string {
-	switch name := c.indirectNetworkVariable(client); {
-	case e.Image == "":
-		return "the administrator has not set the Helm value byName.onlineEndpoint.enabled"
-	case e.NoSidecars:
-		return "Shoal's endpoint needs Kubernetes 1.29"
-	case c.pod.HostNetwork:
-		return "with hostNetwork, the whole node could use Shoal's endpoint"
-	case name != "":
-		return "its " + name + " refers to another variable"
-	}
-	return ""
-}
-
-// freePort returns a port that no container declares.
-func freePort(spec *corev1.PodSpec, added []sidecar) int32 {
-	port := int32(firstPort)
-	if len(added) > 0 {
-		port = added[len(added)-1].port + 1
-	}
+// freePort returns the first port from this one on that no container declares.
+func freePort(spec *corev1.PodSpec, port int32) int32 {
 	declared, names := map[int32]bool{}, map[string]bool{}
 	for _, c := range containersOf(spec) {
 		names[c.Name] = true
@@ -195,34 +169,4 @@ func freePort(spec *corev1.PodSpec, added []sidecar) int32 {
 		port++
 	}
 	return port
-}
-
-// resourcesIn returns the resources of a sidecar that keep a Pod's class of service. A Pod that sets
-// none has to stay without, and the resources of a whole Pod include its sidecars.
-func (e Endpoint) resourcesIn(spec *corev1.PodSpec) corev1.ResourceList {
-	hasClass := func(r corev1.ResourceRequirements) bool {
-		return slices.ContainsFunc([]corev1.ResourceList{r.Requests, r.Limits}, func(list corev1.ResourceList) bool {
-			return !list.Cpu().IsZero() || !list.Memory().IsZero()
-		})
-	}
-	isOfPod := spec.Resources != nil && hasClass(*spec.Resources)
-	if isOfPod || !slices.ContainsFunc(containersOf(spec), func(c *container) bool { return hasClass(c.Resources) }) {
-		return nil
-	}
-	return e.Resources
-}
-
-func (s sidecar) container(image string, resources corev1.ResourceList) corev1.Container {
-	c, port := *s.needs, fmt.Sprint("--port=", s.port)
-	c.Name, c.Image, c.ImagePullPolicy = clients[s.kind].sidecarName(s.port), image, corev1.PullIfNotPresent
-	c.Args = slices.Concat([]string{EndpointCommand, port, "--cache=" + clients[s.kind].sidecarCache()}, c.Args)
-	c.RestartPolicy, c.SecurityContext = new(corev1.ContainerRestartPolicyAlways), s.security
-	c.Resources = corev1.ResourceRequirements{Requests: resources.DeepCopy(), Limits: resources.DeepCopy()}
-	c.TerminationMessagePolicy = corev1.TerminationMessageFallbackToLogsOnError
-	// The kubelet cannot reach the Pod's loopback address. With a small CPU limit, a start takes seconds.
-	check := &corev1.ExecAction{Command: []string{"/shoal", EndpointCommand, port, "--check"}}
-	c.StartupProbe = &corev1.Probe{
-		ProbeHandler: corev1.ProbeHandler{Exec: check}, PeriodSeconds: 1, TimeoutSeconds: 30, FailureThreshold: 120,
-	}
-	return c
 }

@@ -13,7 +13,8 @@ import (
 	"github.com/shoal-project/shoal/internal/hubcache"
 )
 
-// plainFolder has a folder for each model that no client looks up by its name.
+// plainFolder has a folder with the files of each model. Its name differs between models, because transformers 4
+// copies a model's code into a cache that it names after the folder.
 const plainFolder = "/shoal/models"
 
 // client is how the programs of a container find the models of a model hub.
@@ -29,10 +30,10 @@ type client struct {
 	ofLibraries []string
 	// settings keep programs from asking the model hub, which may have a newer commit, and from writing to the cache.
 	settings []corev1.EnvVar
-	// endpoint names the address of the hub. otherAddresses choose it if endpoint is not set.
-	endpoint       string
+	// endpoint names the address of the hub. otherAddresses choose it if endpoint is not set, and site is the default.
+	endpoint, site string
 	otherAddresses []string
-	// short is the hub in the names of a sidecar, and of its cache.
+	// short is the hub in the name of a sidecar.
 	short string
 }
 
@@ -48,7 +49,7 @@ var clients = map[Kind]client{
 			{Name: offlineVariable, Value: "1"},
 			{Name: "LLAMA_OFFLINE", Value: "1"}, {Name: "LLAMA_ARG_OFFLINE", Value: "1"}, // builds of llama.cpp differ
 		},
-		endpoint: EndpointVariable, short: "huggingface",
+		endpoint: EndpointVariable, site: "https://huggingface.co", short: "huggingface",
 	},
 	ModelScope: {
 		hub: hubcache.ModelScope, variable: "MODELSCOPE_CACHE", folder: "/shoal/modelscope",
@@ -58,38 +59,17 @@ var clients = map[Kind]client{
 			{Name: "MODELSCOPE_DOWNLOAD_FILE_LOCK", Value: "false"}, {Name: "MODELSCOPE_HUB_FILE_LOCK", Value: "false"}, // its earlier name
 		},
 		endpoint: ModelScopeVariable, otherAddresses: []string{ModelScopeDomainVariable, ModelScopeSiteVariable},
-		short: "modelscope",
+		site: "https://modelscope.cn", short: "modelscope",
 	},
 }
 
-// Inject gives a Pod the volumes, mounts and variables of its models. A second call changes nothing. Variables that a
-// container has set stay, with a warning if that matters. After an error, the caller has to discard spec.
-func Inject(spec *corev1.PodSpec, models []Model) (warnings []string, err error) {
-	return Endpoint{}.Inject(spec, models, "")
-}
-
-// Inject is the function Inject, followed by e.Add.
-func (e Endpoint) Inject(spec *corev1.PodSpec, models []Model, upstream string) (warnings []string, err error) {
-	if len(models) == 0 {
-		return nil, nil
-	}
+// withVariables returns a copy in which each model has the variable that names its folder.
+func withVariables(models []Model) []Model {
 	models = slices.Clone(models)
-	warnings = replaceDownloads(spec, models)
 	for i := range models {
-		m := &models[i]
-		m.Variable = variableOf(models, i)
-		more, err := m.inject(spec, models)
-		if err != nil {
-			return nil, fmt.Errorf("the annotation %s: %s: %w", Annotation, m.Address(), err)
-		}
-		warnings = append(warnings, more...)
+		models[i].Variable = cmp.Or(models[i].Variable, strings.TrimSuffix(fmt.Sprint("SHOAL_MODEL_", i+1), "_1"))
 	}
-	return slices.Concat(warnings, checkPrograms(spec, models), connectAdapters(spec, models), e.Add(spec, models, upstream)), nil
-}
-
-// variableOf returns the variable with the folder of the model at index i.
-func variableOf(models []Model, i int) string {
-	return cmp.Or(models[i].Variable, strings.TrimSuffix(fmt.Sprint("SHOAL_MODEL_", i+1), "_1"))
+	return models
 }
 
 // containersOf returns the init containers of a Pod, and then the others.
@@ -105,7 +85,7 @@ func containersOf(spec *corev1.PodSpec) (all []*container) {
 // isExempt reports whether a container gets no cache and no variables. KServe's downloader has to
 // stay online for sources that are not listed.
 func (c *container) isExempt() bool {
-	return isSidecar(c.Name) || len(downloadsOf(c.Container)) > 0
+	return IsSidecar(c.Name) || len(downloadsOf(c.Container)) > 0
 }
 
 // isFor reports whether a container gets the model.
@@ -158,16 +138,12 @@ func (c *container) add(m Model, all []Model) error {
 			return err
 		}
 	}
-	switch {
-	case m.Path != "":
+	if m.Path != "" {
 		c.set(m.Variable, m.Path)
 		return c.mountAtPath(m)
-	case hasClient:
-		c.set(m.Variable, path.Join(c.value(client.variable), m.files()))
-		return nil
 	}
 	c.set(m.Variable, path.Join(plainFolder, c.volume))
-	return c.mount(path.Join(plainFolder, c.volume), "")
+	return c.mount(path.Join(plainFolder, c.volume), m.files())
 }
 
 // leavesNameToOther reports whether m appears only at its path. A cache can show one entry of a
@@ -221,6 +197,8 @@ func (c *container) addToCache(m Model, client client, variable string) error {
 		at := path.Join(cache, name)
 		if c.online {
 			c.openCache(path.Clean(cache), path.Dir(at))
+		} else {
+			c.keepHomeWritable(path.Clean(cache))
 		}
 		if err := c.mount(at, cmp.Or(aliases[name], name)); err != nil {
 			return err
@@ -249,5 +227,7 @@ func (c *container) set(name, value string) {
 }
 
 func (c *container) warn(format string, args ...any) {
-	c.warnings = append(c.warnings, Annotation+": container "+c.Name+" "+fmt.Sprintf(format, args...))
+	if text := Annotation + ": container " + c.Name + " " + fmt.Sprintf(format, args...); !slices.Contains(c.warnings, text) {
+		c.warnings = append(c.warnings, text)
+	}
 }

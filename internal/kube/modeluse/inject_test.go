@@ -20,7 +20,7 @@ volumes: [{name: fixed, persistentVolumeClaim: {claimName: a, readOnly: true}}]}
 		want, not                []string
 	}{
 		{"two models share a cache", "hf://a/b hf://c/d", "", []string{
-			"server HF_HUB_CACHE=/shoal/huggingface\n", "init HF_HUB_OFFLINE=1", "server SHOAL_MODEL_2=/shoal/huggingface/models--c--d/",
+			"server HF_HUB_CACHE=/shoal/huggingface\n", "init HF_HUB_OFFLINE=1", "server SHOAL_MODEL_2=/shoal/models/use-d-", "<-models--c--d/files\n",
 			"server /shoal/huggingface/models--a--b<-models--a--b", "server /shoal/huggingface/models--c--d<-models--c--d",
 		}, []string{"HF_HOME", "keeps"}},
 		{"one container", "hf://a/b container=server", "", []string{"server HF_HUB_OFFLINE=1"}, []string{"init HF_", "init SHOAL_", "init /"}},
@@ -30,7 +30,7 @@ volumes: [{name: fixed, persistentVolumeClaim: {claimName: a, readOnly: true}}]}
 		{
 			"own variables", "hf://a/b", "env: [{name: HF_HUB_CACHE, value: /c/}, {name: LLAMA_CACHE, value: /l}, {name: HF_HUB_OFFLINE, value: '0'}]",
 			[]string{"server /c/models--a--b<-", "server /l/models--a--b<-", "server HUGGINGFACE_HUB_CACHE=/c/\n", "server LLAMA_CACHE=/l\n"},
-			[]string{"server /shoal", "server HF_HUB_OFFLINE=1"},
+			[]string{"server /shoal/huggingface", "server HF_HUB_OFFLINE=1"},
 		},
 		{"variables that an image may set", "hf://a/b", "", []string{
 			"server HUGGINGFACE_HUB_CACHE=/shoal/huggingface\n", "server TRANSFORMERS_CACHE=/shoal/huggingface\n",
@@ -82,6 +82,28 @@ volumes: [{name: fixed, persistentVolumeClaim: {claimName: a, readOnly: true}}]}
 			[]string{"server /h<-server/h in shoal-hub-downloads\nserver /h/hub<-server/h/hub in shoal-hub-downloads\n"},
 			nil,
 		},
+		{
+			"offline with the cache inside a volume", "hf://a/b container=server",
+			"env: [{name: HF_HOME, value: /s/hf}, {name: HF_HUB_CACHE, value: /s/hf/hub}], volumeMounts: [{name: own, mountPath: /s}]",
+			[]string{"server /s/hf<-hf in own\nserver /s/hf/hub<-hf/hub in own\nserver /s/hf/hub/models--a--b<-"},
+			[]string{"emptyDir", anyWarning},
+		},
+		{
+			"a path inside a volume", "s3://models/a path=/s/app/model", "volumeMounts: [{name: own, mountPath: /s}]",
+			[]string{"server /s/app<-app in own\nserver /s/app/model<-\n"},
+			nil,
+		},
+		{
+			"offline with a temporary HF_HOME", "hf://a/b", "env: [{name: HF_HOME, value: /tmp/hf}, {name: HF_HUB_CACHE, value: /tmp/hf/hub}]",
+			[]string{"server /tmp/hf<-server/tmp/hf in shoal-hub-downloads\nserver /tmp/hf/hub<-server/tmp/hf/hub in"},
+			[]string{anyWarning},
+		},
+		{
+			"offline with an HF_HOME that the image may have", "hf://a/b",
+			"env: [{name: HF_HOME, value: /opt/hf}, {name: HF_HUB_CACHE, value: /opt/hf/hub}], securityContext: {runAsUser: 5}",
+			[]string{"can write to its HF_HOME only if"},
+			[]string{"emptyDir"},
+		},
 		{"online in a read-only claim", "hf://a/b online=true", "volumeMounts: [{name: fixed, mountPath: /shoal}]", []string{"read-only volume fixed"}, nil},
 		{"ModelScope online", "modelscope://a/b online=true", "", []string{
 			"server /shoal/modelscope/models/a<-server/shoal/modelscope/models/a in", "server /shoal/modelscope/models/._____temp<-",
@@ -129,11 +151,7 @@ func checkInject(t *testing.T, annotation, pod string, wanted, not []string) {
 			t.Errorf("the second call: %v\n%s", err, describe(again))
 		}
 	}
-	for i, words := range slices.Concat(wanted, not) {
-		if want := i < len(wanted); strings.Contains(got, words) != want {
-			t.Errorf("%q should be there: %t, in:\n%s", words, want, got)
-		}
-	}
+	checkWords(t, got, wanted, not)
 }
 
 func describe(spec *corev1.PodSpec) string {

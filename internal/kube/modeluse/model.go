@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"path"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -53,8 +54,8 @@ type Model struct {
 	Weights string
 	// Quantization chooses among GGUF files. It is in upper case.
 	Quantization string
-	// Online lets the client of a model hub send requests.
-	Online bool
+	// Online lets the client of a model hub send requests, and Offline forbids that. Without both, admission decides.
+	Online, Offline bool
 	// Variable gets the path of the files. "" means SHOAL_MODEL, or SHOAL_MODEL_2 for the second model, and so on.
 	Variable string
 	// Path is the folder in which a program expects the files, or "".
@@ -90,8 +91,8 @@ func (m Model) String() string {
 	add("exclude", m.Exclude...)
 	add("weights", m.Weights)
 	add("quantization", m.Quantization)
-	if m.Online {
-		add("online", "true")
+	if m.Online || m.Offline {
+		add("online", strconv.FormatBool(m.Online))
 	}
 	add("secret", m.Secret)
 	add("env", m.Variable)
@@ -102,7 +103,7 @@ func (m Model) String() string {
 
 // id is the same for entries that name the same files. Running Pods have it in their volumes, so it must never change.
 func (m Model) id() string {
-	m.Secret, m.Variable, m.Path, m.Containers, m.Online = "", "", "", nil, false
+	m.Secret, m.Variable, m.Path, m.Containers, m.Online, m.Offline = "", "", "", nil, false, false
 	if m.Weights == AllCopies {
 		m.Weights = ""
 	}

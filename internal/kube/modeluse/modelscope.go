@@ -28,7 +28,7 @@ func (p *program) useOfModelScope(m Model) useOfName {
 	isOfflineVLLM := p.mayRunVLLM() && p.isOffline()
 	engineStaysLocal := p.mayRunSGLang() || isOfflineVLLM
 	hasPath := slices.ContainsFunc(p.VolumeMounts, func(v corev1.VolumeMount) bool { // by the option, or for KServe
-		return v.Name == m.ClaimName() && v.SubPath == m.files()
+		return v.Name == m.ClaimName() && v.SubPath == m.files() && !RepeatsCache(v)
 	})
 	switch {
 	case strings.Contains(p.line, "local_files_only=True"):
@@ -50,12 +50,7 @@ func askersOfModelScope(spec *corev1.PodSpec, models []Model) map[string]Model {
 	if !slices.ContainsFunc(models, func(m Model) bool { return m.Kind == ModelScope }) {
 		return askers
 	}
-	var programs []*program
-	for _, c := range containersOf(spec) {
-		if !c.isExempt() {
-			programs = append(programs, programOf(c, models))
-		}
-	}
+	programs := programsOf(spec, models)
 	for _, m := range slices.Backward(models) { // the first one wins
 		byUse := map[useOfName][]string{}
 		for _, p := range programs {

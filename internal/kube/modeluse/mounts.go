@@ -17,6 +17,11 @@ func (m Model) files() string {
 	return ""
 }
 
+// RepeatsCache reports whether a mount only shows the files of a model that the container also has in a cache.
+func RepeatsCache(m corev1.VolumeMount) bool {
+	return path.Dir(m.MountPath) == plainFolder && m.SubPath != ""
+}
+
 // mountAtPath carries out the option path. The model replaces an emptyDir there, which many charts
 // cannot leave out.
 func (c *container) mountAtPath(m Model) error {
@@ -74,6 +79,8 @@ func (c *container) mount(at, subPath string) error {
 		return fmt.Errorf("%s would be inside the read-only model at %s: move one of them", at, around.MountPath)
 	case c.isReadOnly(around): // the runtime could not create the folder
 		return fmt.Errorf("%s would be in the read-only volume %s: remove that mount, or the variable that names it", at, around.Name)
+	case around.Name != "":
+		c.makeWritable(path.Dir(at))
 	}
 	c.addMount(at, subPath)
 	return nil

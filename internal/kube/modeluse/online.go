@@ -1,6 +1,7 @@
 package modeluse
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -44,6 +45,27 @@ func (c *container) openCache(cache, parent string) {
 	}
 	c.makeWritable(cache)
 	c.makeWritable(parent)
+}
+
+// keepHomeWritable looks after the HF_HOME of an offline container, if that has the cache and is in no volume. Programs
+// write the code of models there. An emptyDir would hide what the image has, so only a temporary folder gets one.
+func (c *container) keepHomeWritable(cache string) {
+	home := c.value("HF_HOME")
+	if _, hasCache := below(home, cache); !path.IsAbs(home) || !hasCache || c.mountAround(path.Clean(home)).Name != "" {
+		return
+	}
+	switch home = path.Clean(home); {
+	case strings.HasPrefix(home, "/tmp/") || strings.HasPrefix(home, "/var/tmp/"):
+		c.makeWritable(home)
+	case c.isNotRoot():
+		c.warn("can write to its HF_HOME only if the image has that folder: mount a volume there")
+	}
+}
+
+// isNotRoot reports whether the Pod's spec says that the container runs as another user.
+func (c *container) isNotRoot() bool {
+	own, ofPod := cmp.Or(c.SecurityContext, &corev1.SecurityContext{}), cmp.Or(c.pod.SecurityContext, &corev1.PodSecurityContext{})
+	return *cmp.Or(own.RunAsNonRoot, ofPod.RunAsNonRoot, new(false)) || *cmp.Or(own.RunAsUser, ofPod.RunAsUser, new(int64)) != 0
 }
 
 // makeWritable mounts a folder as a subPath of the volume that it is in, or else of an emptyDir. The kubelet creates

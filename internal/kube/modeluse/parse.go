@@ -177,7 +177,7 @@ func (m *Model) setOption(name, value string) error {
 	case value == "":
 		return fmt.Errorf("the option %s has no value", name)
 	case name == "online":
-		if m.Online = strings.EqualFold(value, "true"); !m.Online && !strings.EqualFold(value, "false") {
+		if m.Online, m.Offline = strings.EqualFold(value, "true"), strings.EqualFold(value, "false"); !m.Online && !m.Offline {
 			return errors.New("the option online is neither true nor false")
 		}
 	case lists[name] != nil:

@@ -10,7 +10,7 @@ import (
 )
 
 // program is what a Pod's spec tells about the program of a container. Admission sees neither the
-// image's entry point nor files, so a guess leads only to a warning. No warning quotes a command,
+// image's entry point nor files, so a guess leads only to a warning or to the sidecar. No warning quotes a command,
 // which may contain a token.
 type program struct {
 	*container
@@ -29,11 +29,7 @@ type program struct {
 // checkPrograms looks for programs that will not use their models as the user expects. The Pod has
 // its mounts and variables.
 func checkPrograms(spec *corev1.PodSpec, models []Model) (warnings []string) {
-	for _, c := range containersOf(spec) {
-		if c.isExempt() {
-			continue
-		}
-		p := programOf(c, models)
+	for _, p := range programsOf(spec, models) {
 		for _, m := range p.models {
 			p.checkSpelling(m)
 		}
@@ -43,9 +39,18 @@ func checkPrograms(spec *corev1.PodSpec, models []Model) (warnings []string) {
 			}
 		}
 		p.keepServedName()
-		warnings = append(warnings, c.warnings...)
+		warnings = append(warnings, p.warnings...)
 	}
 	return warnings
+}
+
+func programsOf(spec *corev1.PodSpec, models []Model) (all []*program) {
+	for _, c := range containersOf(spec) {
+		if !c.isExempt() {
+			all = append(all, programOf(c, models))
+		}
+	}
+	return all
 }
 
 var (
@@ -80,9 +85,11 @@ func programOf(c *container, all []Model) *program {
 }
 
 // expand replaces the references to variables whose values are known.
-func (p *program) expand(text string) string {
+func (p *program) expand(text string) string { return p.replace(reference, text) }
+
+func (p *program) replace(references *regexp.Regexp, text string) string {
 	text, room := text[:min(len(text), maxText)], maxText
-	return reference.ReplaceAllStringFunc(text, func(ref string) string {
+	return references.ReplaceAllStringFunc(text, func(ref string) string {
 		value, known := p.values[strings.Trim(ref, "$(){}")]
 		if room -= len(value); !known || room < 0 {
 			return ref
@@ -95,6 +102,16 @@ func (p *program) expand(text string) string {
 func (p *program) isOffline() bool {
 	onHub := func(m Model) bool { return m.Kind.IsModelHub() }
 	return slices.ContainsFunc(p.models, onHub) && !p.setsOnline()
+}
+
+// goesOffline is isOffline for a Pod that does not have its variables yet.
+func (p *program) goesOffline() bool {
+	return p.isOffline() && !slices.ContainsFunc(p.models, func(m Model) bool { return m.Online })
+}
+
+// listsInAnyCase is lists without regard to the letter case. checkSpelling reports another one.
+func (p *program) listsInAnyCase(name string) bool {
+	return slices.ContainsFunc(p.models, func(m Model) bool { return m.Kind.IsModelHub() && strings.EqualFold(m.Name, name) })
 }
 
 // lists reports whether the container gets the repository with this name.
@@ -118,10 +135,5 @@ func (p *program) checkSpelling(m Model) {
 	i := slices.IndexFunc(p.words, func(word string) bool { return strings.EqualFold(word, m.Name) })
 	if i >= 0 && !slices.Contains(p.words, m.Name) && !p.namesFolder(m) {
 		p.warn("names %s, but only %s is in its cache: use the same letter case", p.words[i], m.Name)
-	}
-	// Offline, vLLM takes the whole word for the name of a repository. llama.cpp does not.
-	hasTag := strings.Contains(p.text, m.Name+":") && !p.namesFolder(m)
-	if hasTag && p.isOffline() && strings.Contains(p.Image+p.text, "vllm") {
-		p.warn("names %s with a quantization, which vLLM finds only online: add online=true", m.Name)
 	}
 }

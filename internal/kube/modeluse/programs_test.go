@@ -98,8 +98,8 @@ func TestDownloadersAreNamed(t *testing.T) {
 		{online, "args: [a/b, --attn-implementation, kernels-community/flash-attn2]", ""},
 		{"modelscope://a/b", script("ms download a/b --local-dir /m"), "path=FOLDER"},
 		{"modelscope://a/b online=true", script("ms download a/b --local-dir /m"), "download modelscope://a/b again"},
-		{"modelscope://a/b", script("modelscope download --model c/d"), "c/d into its cache only as root"},
-		{"modelscope://a/b", script("from modelscope import *; snapshot_download('c/d')"), "c/d into its cache only as root"},
+		{"modelscope://a/b", script("modelscope download --model c/d"), "c/d into its cache without being root"},
+		{"modelscope://a/b", script("from modelscope import *; snapshot_download('c/d')"), "c/d into its cache without being root"},
 		{offline, script("from modelscope import *; snapshot_download('c/d', cache_dir='/m')"), ""},
 		{offline, script("modelscope download --model c/d --local_dir /m"), ""},
 		{offline, script("hf auth login --token $T"), "cannot log in"},
@@ -138,11 +138,11 @@ func checkCommand(t *testing.T, line string) {
 	downloader := server.DeepCopy()
 	downloader.Name = kserveDownloader
 	spec := &corev1.PodSpec{InitContainers: []corev1.Container{*downloader}, Containers: []corev1.Container{server}}
-	if _, err := Inject(spec, models); err != nil || !slices.Equal(spec.Containers[0].Args[:len(args)], args) {
+	if _, err := withSidecars.Inject(spec, models); err != nil || !slices.Equal(spec.Containers[0].Args[:len(args)], args) {
 		t.Fatalf("%q: %v\n%s", line, err, describe(spec))
 	}
 	again := spec.DeepCopy()
-	if _, err := Inject(again, models); err != nil || !reflect.DeepEqual(again, spec) {
+	if _, err := withSidecars.Inject(again, models); err != nil || !reflect.DeepEqual(again, spec) {
 		t.Fatalf("%q: %v\n%s\nand then\n%s", line, err, describe(spec), describe(again))
 	}
 }
@@ -160,6 +160,39 @@ func TestRandomCommands(t *testing.T) {
 		checkCommand(t, strings.Join(parts, " "))
 	}
 	checkCommand(t, "a/b "+strings.Repeat("x", 2*maxText))
+}
+
+// checkScript: whatever a shell runs, admission adds only entries that it can read again.
+func checkScript(t *testing.T, text string) {
+	t.Helper()
+	pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "c", Command: []string{"sh", "-c", text}}}}}
+	pod.Annotations = map[string]string{Annotation: "hf://a/b"}
+	notes := withSidecars.AddModels(pod)
+	if models, err := OfPod(pod.Annotations); err != nil || len(models) != 1+len(notes) {
+		t.Fatalf("%q: %v, %q, %v", text, models, notes, err)
+	}
+}
+
+var scriptParts = []string{
+	"vllm serve", "c/d", "e/f:Q8_0", "--revision", "--tokenizer", "-sc", `'{"model": "g/h", "revision": "a b"}'`, "--lora-modules",
+	"x=i/j", "-hf", ";", "||", "if", "$X", "$(", ")", `"`, "\n", "#",
+}
+
+func TestRandomScripts(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 4))
+	for range 2000 {
+		parts := []string{scriptParts[0]}
+		for range random.IntN(8) {
+			parts = append(parts, scriptParts[random.IntN(len(scriptParts))])
+		}
+		checkScript(t, strings.Join(parts, " "))
+	}
+	checkScript(t, strings.Repeat("(", maxScript))
+}
+
+func FuzzScript(f *testing.F) {
+	f.Add(strings.Join(scriptParts[:9], " "))
+	f.Fuzz(checkScript)
 }
 
 func FuzzCommand(f *testing.F) {

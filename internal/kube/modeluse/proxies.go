@@ -1,7 +1,8 @@
 package modeluse
 
 import (
-	"path"
+	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -22,42 +23,22 @@ func (cl client) networkVariables() []string {
 	return slices.Concat([]string{cl.endpoint}, cl.otherAddresses, []string{"HTTPS_PROXY", "https_proxy"}, plainProxies, noProxy, authorities)
 }
 
-// systemAuthorities is where many Pods mount their own certificates.
-const systemAuthorities = "/etc/ssl/certs"
-
-// copyNetworkSettings copies the endpoint, the proxies and the authorities of c. That includes all of
-// envFrom: it may name a private hub, whose token must not go to another host.
-func (c *container) copyNetworkSettings(client client, to *corev1.Container) {
-	to.EnvFrom = slices.Clone(c.EnvFrom)
-	for _, name := range client.networkVariables() {
-		if v := c.variable(name); v != nil {
-			to.Env = append(to.Env, *v)
-		}
-	}
-	holdsAuthority := map[string]bool{}
-	for _, name := range authorities {
-		holdsAuthority[c.mountAround(path.Clean(c.value(name))).MountPath] = true
-	}
-	for _, m := range c.VolumeMounts {
-		_, isSystem := below(systemAuthorities, m.MountPath)
-		isNeeded := isSystem || holdsAuthority[path.Clean(m.MountPath)]
-		// The runtime could not create a mount point in Shoal's program.
-		_, isInProgram := below("/shoal", m.MountPath)
-		if isNeeded && !isInProgram && m.SubPathExpr == "" {
-			mount := corev1.VolumeMount{Name: m.Name, MountPath: m.MountPath, SubPath: m.SubPath, ReadOnly: true}
-			to.VolumeMounts = append(to.VolumeMounts, mount)
-		}
-	}
+// mayHaveProxy reports whether the container's spec can name a proxy for plain HTTP. Only then does admission set
+// NO_PROXY, which replaces that of the image.
+func (c *container) mayHaveProxy() bool {
+	return len(c.EnvFrom) > 0 || slices.ContainsFunc(plainProxies, func(name string) bool { return c.variable(name) != nil })
 }
 
-// indirectNetworkVariable returns a variable that would have another value in a sidecar, or "".
-func (c *container) indirectNetworkVariable(client client) string {
-	for _, name := range client.networkVariables() {
-		if strings.Contains(c.value(name), "$(") && !slices.Contains(noProxy, name) {
-			return name
+// CheckProxy returns an error if clients with these variables would send the requests for a sidecar to a proxy.
+func CheckProxy(getenv func(string) string) error {
+	hosts := strings.ReplaceAll(cmp.Or(getenv("no_proxy"), getenv("NO_PROXY")), " ", "")
+	for _, name := range plainProxies {
+		if getenv(name) != "" && withLoopback(hosts) != hosts {
+			return fmt.Errorf("the image sets %s, so the container would send its token for this endpoint to that proxy: "+
+				"add %s to the image's NO_PROXY, or repeat both variables in the container's env", name, loopback)
 		}
 	}
-	return ""
+	return nil
 }
 
 // useEndpoint leads the clients of c to a port on loopback, past any proxy.
@@ -69,7 +50,7 @@ func (c *container) useEndpoint(client client, port int32) {
 		c.set(endpoint.Name, endpoint.Value)
 	}
 	isSet := func(name string) bool { return c.variable(name) != nil }
-	if len(c.EnvFrom) == 0 && !slices.ContainsFunc(plainProxies, isSet) {
+	if !c.mayHaveProxy() {
 		return
 	}
 	for _, name := range noProxy {

@@ -26,9 +26,7 @@ var (
 
 // keepServedName gives an offline vLLM the name that it has without the annotation.
 func (p *program) keepServedName() {
-	// p.text lacks the end of a very long command.
-	hasName := slices.ContainsFunc(slices.Concat(p.Command, p.Args, []string{p.text}), servedName.MatchString)
-	if hasName || !p.isOffline() {
+	if p.hasServedName() || !p.isOffline() {
 		return
 	}
 	if word := p.plainModel(); word != "" {
@@ -48,6 +46,18 @@ func (p *program) keepServedName() {
 	}
 	p.warn("runs vLLM offline, whose metrics then have a path instead of the model's name: add %s %s",
 		ServedNameFlag, name)
+}
+
+func (p *program) hasServedName() bool {
+	// p.text lacks the end of a very long command.
+	return slices.ContainsFunc(slices.Concat(p.Command, p.Args, []string{p.text}), servedName.MatchString)
+}
+
+// losesServedName reports whether vLLM is sure to load a listed model by its name, and admission cannot add the flag.
+func (p *program) losesServedName() bool {
+	runsServer := vllmCommand.MatchString(p.line) || p.vllmArguments() != nil
+	loadsListed := func(o engineOptions) bool { return p.lists(o.model()) }
+	return runsServer && !p.hasServedName() && p.plainModel() == "" && slices.ContainsFunc(p.engineCalls(), loadsListed)
 }
 
 // mayRunVLLM leaves out Dynamo, which sets the name by itself.

@@ -1,8 +1,6 @@
 package modeluse
 
 import (
-	"slices"
-
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
@@ -20,8 +18,7 @@ const WeightsAnnotation = "shoal.dev/weights"
 // RecordWeights writes the operator's default into a new Pod. A copy of an admitted Pod keeps what it had.
 func RecordWeights(pod *corev1.Pod, weights string) {
 	_, recorded := pod.Annotations[WeightsAnnotation]
-	admitted := slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return IsClaimName(v.Name) })
-	if weights == OneCopy && !recorded && !admitted {
+	if weights == OneCopy && !recorded && !hasClaims(&pod.Spec) {
 		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, WeightsAnnotation, OneCopy)
 	}
 }
@@ -29,6 +26,10 @@ func RecordWeights(pod *corev1.Pod, weights string) {
 // OfPod returns the models that the annotations of a Pod name.
 func OfPod(annotations map[string]string) ([]Model, error) {
 	models, err := Parse(annotations[Annotation])
+	if len(models) > 0 {
+		added, _ := parse(annotations[AddedAnnotation]) // admission has written it. A person's mistake there adds nothing
+		models = append(models, added...)
+	}
 	for i := range models {
 		m := &models[i]
 		if m.Weights == "" && m.Kind != Image && annotations[WeightsAnnotation] == OneCopy {

@@ -19,7 +19,7 @@ import (
 const (
 	MissedText   = "the Pod lacks the models of its annotation " + modeluse.Annotation + ", because it missed admission"
 	MissedAdvice = "Delete the Pod, and create it again unless its owner does. " +
-		"Shoal's chart value byName.enforce guards against such Pods (docs/by-name.md)."
+		"Shoal's chart value byName.namespaces has to include its namespace (docs/by-name-limits.md)."
 )
 
 // Missed reports whether admission has not seen a Pod's annotation: it is malformed, or a model has no volume.

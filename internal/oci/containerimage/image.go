@@ -23,6 +23,7 @@ import (
 // Image is a container image for one platform.
 type Image struct {
 	Entrypoint []string
+	Env        []string          // NAME=VALUE
 	User       string            // "UID:GID"; empty means root
 	Labels     map[string]string // such as org.opencontainers.image.version
 	Layers     []Files
@@ -62,7 +63,7 @@ func (im Image) blobs() ([]blob, error) {
 	var all []blob
 	config := ocispec.Image{
 		Platform: im.platform(),
-		Config:   ocispec.ImageConfig{Entrypoint: im.Entrypoint, User: im.User, Labels: im.Labels},
+		Config:   ocispec.ImageConfig{Entrypoint: im.Entrypoint, Env: im.Env, User: im.User, Labels: im.Labels},
 		RootFS:   ocispec.RootFS{Type: "layers"},
 	}
 	manifest := ocispec.Manifest{Versioned: specs.Versioned{SchemaVersion: 2}, MediaType: ocispec.MediaTypeImageManifest}

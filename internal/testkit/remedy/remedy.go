@@ -31,7 +31,7 @@ type User struct {
 	Args []string
 	// Shell runs a line that has to succeed, and returns its output.
 	Shell func(line string) string
-	// Upgrade runs helm upgrade --reuse-values with further flags. Before the installation, it is nil, and values go
+	// Upgrade runs helm upgrade --reset-then-reuse-values with further flags. Before the installation, it is nil, and values go
 	// into files for Args.
 	Upgrade func(flags ...string)
 }
@@ -223,8 +223,8 @@ func ReadmeInstallation(t testing.TB, repository, chart string) string {
 		t.Fatal(err)
 	}
 	line := regexp.MustCompile(`(?m)^helm install shoal .*`).FindString(strings.ReplaceAll(string(text), "\\\n", ""))
-	if !strings.Contains(line, "byName.namespaces") {
-		t.Fatalf("the README's first installation allows no annotation: %q", line)
+	if strings.Contains(line, "--set") || strings.Contains(line, "--values") {
+		t.Fatalf("the README's first installation needs values: %q", line)
 	}
 	before, after, found := strings.Cut(line, " oci://ghcr.io/shoal-project/charts/shoal ")
 	if !found {

@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/internal/userinput"
 )
 
@@ -34,20 +35,19 @@ type byNameFlags struct {
 
 func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	p := &f.allowed
-	fl.StringSliceVar(&p.Namespaces, "by-name-namespaces", nil, "with --webhook, and --built-in-registry or --by-name-registry: namespaces whose Pods may name models in the annotation shoal.dev/use; *: all (default: none)")
+	fl.StringSliceVar(&p.Namespaces, "by-name-namespaces", nil, "with --webhook, and --built-in-registry or --by-name-registry: namespaces whose Pods may name models in the annotation shoal.dev/use; *: all but kube-* (default: none)")
 	fl.StringSliceVar(&p.Models, "by-name-models", []string{"hf://*", "modelscope://*"}, "patterns of the sources that these Pods may name; * matches any characters")
 	fl.StringSliceVar(&p.Endpoints, "by-name-endpoints", nil, "endpoints that these Pods may name (default: none)")
 	fl.StringVar(&p.HuggingFace, "by-name-hugging-face", "", "endpoint for their hf:// sources (default: Hugging Face itself)")
 	fl.StringVar(&p.ModelScope, "by-name-modelscope", "", "endpoint for their modelscope:// sources (default: ModelScope itself)")
-	fl.StringVar(&p.OnlineEndpoint.Image, "by-name-online-image", "", "Shoal's image, for a sidecar that answers for Hugging Face and ModelScope in Pods that ask them (default: no sidecar)")
-	fl.StringSliceVar(&p.OnlineEndpoint.PullSecrets, "by-name-online-pull-secrets", nil, "Secrets in the Pods' namespaces with which nodes pull that image")
+	fl.BoolVar(&p.OnlineEndpoint.Enabled, "by-name-online-endpoint", false, "add a sidecar that answers for Hugging Face and ModelScope to Pods that ask them")
 	fl.StringVar(&f.cpu, "by-name-online-cpu", "100m", "CPU request and limit of that sidecar")
 	fl.StringVar(&f.memory, "by-name-online-memory", "128Mi", "memory request and limit of that sidecar")
 	fl.BoolVar(&p.OnlineEndpoint.NoSidecars, "by-name-online-no-sidecars", false, "before Kubernetes 1.29: give online Pods a warning instead of that sidecar")
 	fl.BoolVar(&p.Roles, "by-name-roles", false, "let these Pods use the cloud roles of --role-namespaces")
 	fl.StringVar(&p.Weights, "by-name-weights", modeluse.AllCopies, "default of the option weights for new Pods: one or all")
 	fl.BoolVar(&p.Drafts, "by-name-drafts", false, "let nodes fetch their models from Hugging Face or ModelScope before these are packed. It needs --steer-pods, and mirrors of --mirror-pod with --drafts")
-	fl.BoolVar(&p.Enforce, "by-name-enforce", false, "before Kubernetes 1.30: evict such a Pod if it missed admission, has an owner other than a Job, and never became Ready")
+	fl.BoolVar(&p.Enforce, "by-name-enforce", false, "before Kubernetes 1.30: refuse such a Pod in other namespaces, and evict it if it missed admission, has an owner other than a Job, and never became Ready")
 	fl.IntVar(&p.MaxModels, "by-name-max-models", 10, "number of models that the Pods of one namespace may name")
 	fl.StringVar(&f.maxSize, "by-name-max-size", "100Gi", "size of these models together")
 	fl.DurationVar(&p.IdleTime, "by-name-idle-time", 24*time.Hour, "how long such a model keeps its room without a Pod, even if the built-in registry is full")
@@ -69,8 +69,9 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 const minSidecarMemory = 64 << 20
 
 // policy checks the flags.
-func (f *byNameFlags) policy() (p controller.ByNamePolicy, err error) {
+func (f *byNameFlags) policy(signatures *signature.Policy) (p controller.ByNamePolicy, err error) {
 	p = f.allowed
+	p.Signatures = signatures
 	if p.RegistryKeepsPercent = f.keepFree.Percent; f.keepFree.Percent == 0 {
 		p.RegistryKeepsBytes = int64(f.keepFree.Bytes)
 	}
@@ -124,7 +125,7 @@ func (f *controllerFlags) runsHub() bool { return f.hub || f.byName.registry != 
 // runStandby runs only the admission of the annotation.
 func (f *controllerFlags) runStandby(ctx context.Context, config *rest.Config) (err error) {
 	cfg := controller.Config{REST: config, Namespace: f.namespace, Cluster: f.cluster, Serve: f.serve}
-	if cfg.ByName, err = f.byName.policy(); err != nil {
+	if cfg.ByName, err = f.byName.policy(f.signatures.policy); err != nil {
 		return err
 	}
 	webhook := scheduling.WebhookConfig{NoSteering: !f.steering.enabled, KeepSpreading: f.steering.keepSpreading, Log: f.Log}

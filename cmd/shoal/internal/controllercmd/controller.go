@@ -120,7 +120,7 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	uploads.RegisterFlags(fl, &f.uploads)
 	fl.DurationVar(&f.recheck, "recheck", 10*time.Minute, "how often the controller checks that registries still have their images")
 	fl.StringSliceVar(&f.roles.Namespaces, "role-namespaces", nil, "namespaces that may use the roles of hub, packing Jobs and mirrors for buckets and ECR; *: all (default: none)")
-	fl.StringSliceVar(&f.roles.ACRNamespaces, "acr-role-namespaces", []string{"*"}, "namespaces that may use these roles for ACR; *: all, empty: none")
+	fl.StringSliceVar(&f.roles.ACRNamespaces, "acr-role-namespaces", []string{}, "namespaces that may use these roles for ACR; *: all (default: none)")
 	fl.StringSliceVar(&f.roles.Endpoints, "role-endpoints", nil, "endpoints of buckets that get a role's credentials besides the cloud's own, as http(s)://HOST[:PORT] or https://*.DOMAIN")
 	fl.BoolVar(&f.makeNamespaces, "create-namespaces", false, "with --tracker: create the namespaces that models name and this cluster lacks")
 	f.byName.register(fl)
@@ -197,7 +197,7 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 		LeaderElect: f.leaderElect, Deliveries: f.engine.deliveries, MirrorPods: f.mirrorPods, CompileCaches: f.caches,
 		Authority: issuer, Serve: f.serve, Registerer: f.Metrics, Log: f.Log,
 	}
-	if cfg.ByName, err = f.byName.policy(); err != nil {
+	if cfg.ByName, err = f.byName.policy(f.signatures.policy); err != nil {
 		return err
 	}
 	if f.runsHub() {

@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/tools/pager"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -19,27 +17,21 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/podmodels"
 )
 
-// gatherByName reads the namespaces whose Pods may name models.
+// gatherByName reads the annotated Pods of all namespaces. Where Shoal does not serve them, they lack their models.
 func (f *facts) gatherByName(ctx context.Context, cfg *Config) {
-	namespaces := slices.DeleteFunc(f.controllerList("by-name-namespaces"), f.isDeleted)
-	if len(namespaces) == 0 {
-		return
+	limits, err := podmodels.LimitMessages(ctx, cfg.Kube.CoreV1(), metav1.NamespaceAll)
+	f.limits, f.annotated.err = limits, cmp.Or(f.addAnnotated(ctx, cfg), err)
+	switch namespaces := slices.DeleteFunc(f.controllerList("by-name-namespaces"), f.isDeleted); {
+	case slices.Contains(namespaces, "*"):
+		f.admissionDown = known(tryAdmission(ctx, cfg, metav1.NamespaceDefault))
+	case len(namespaces) > 0:
+		f.admissionDown = known(tryAdmission(ctx, cfg, namespaces[0]))
 	}
-	if slices.Contains(namespaces, "*") {
-		namespaces = []string{metav1.NamespaceAll}
-	}
-	f.limits = map[types.UID]string{}
-	for _, name := range namespaces {
-		limits, err := podmodels.LimitMessages(ctx, cfg.Kube.CoreV1(), name)
-		maps.Copy(f.limits, limits)
-		f.annotated.err = cmp.Or(f.annotated.err, f.addAnnotated(ctx, cfg, name), err)
-	}
-	f.admissionDown = known(tryAdmission(ctx, cfg, cmp.Or(namespaces[0], metav1.NamespaceDefault)))
 }
 
-func (f *facts) addAnnotated(ctx context.Context, cfg *Config, namespace string) error {
+func (f *facts) addAnnotated(ctx context.Context, cfg *Config) error {
 	pages := pager.New(func(ctx context.Context, page metav1.ListOptions) (runtime.Object, error) {
-		return cfg.Kube.CoreV1().Pods(namespace).List(ctx, page)
+		return cfg.Kube.CoreV1().Pods(metav1.NamespaceAll).List(ctx, page)
 	})
 	return pages.EachListItem(ctx, metav1.ListOptions{FieldSelector: "status.phase!=Succeeded"}, func(o runtime.Object) error {
 		if pod, ok := o.(*corev1.Pod); ok && pod.Annotations[modeluse.Annotation] != "" && pod.DeletionTimestamp == nil {

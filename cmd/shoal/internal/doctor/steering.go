@@ -61,7 +61,8 @@ func plannedSteering(v *Values, hasPolicies bool) string {
 	case v.Steering.Webhook || v.Steering.Strong || !hasPolicies:
 		return "supported by a webhook: " + reach
 	}
-	if len(v.ByName.Namespaces)+len(v.CompileCaches.Namespaces) > 0 {
+	mayServeAll := v.ByName.Namespaces.isAuto && v.Hub.Enabled && v.Hub.ClusterWide
+	if mayServeAll || len(v.ByName.Namespaces.names)+len(v.CompileCaches.Namespaces) > 0 {
 		says += "; Shoal's annotations need a webhook, so " + reach
 	}
 	return says

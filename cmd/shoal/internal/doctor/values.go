@@ -27,6 +27,10 @@ type Values struct {
 		PullPolicy  corev1.PullPolicy `json:"pullPolicy"`
 		PullSecrets []string          `json:"pullSecrets"`
 	} `json:"image"`
+	Hub struct {
+		Enabled     bool `json:"enabled"`
+		ClusterWide bool `json:"clusterWide"`
+	} `json:"hub"`
 	Member struct {
 		Enabled bool `json:"enabled"`
 	} `json:"member"`
@@ -36,7 +40,7 @@ type Values struct {
 		Strong  bool `json:"strong"`
 	} `json:"steering"`
 	ByName struct {
-		Namespaces []string `json:"namespaces"`
+		Namespaces namespacesOrAuto `json:"namespaces"`
 	} `json:"byName"`
 	CompileCaches struct {
 		Namespaces []string `json:"namespaces"`
@@ -71,6 +75,20 @@ type Values struct {
 		ExistingCA string `json:"existingCA"`
 		ExtraCAs   string `json:"extraCAs"`
 	} `json:"certificates"`
+}
+
+// namespacesOrAuto is the value byName.namespaces.
+type namespacesOrAuto struct {
+	names  []string
+	isAuto bool
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (n *namespacesOrAuto) UnmarshalJSON(raw []byte) error {
+	if *n = (namespacesOrAuto{isAuto: string(raw) == `"auto"`}); !n.isAuto && json.Unmarshal(raw, &n.names) != nil {
+		return errors.New("byName.namespaces: want auto, or a list such as [a, b]")
+	}
+	return nil
 }
 
 // ReadValues returns the chart's defaults with the changes of files, as Helm merges them. The file "-" is stdin.

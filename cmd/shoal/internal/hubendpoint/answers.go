@@ -2,13 +2,16 @@ package hubendpoint
 
 import (
 	"cmp"
-	"encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"fmt"
 	"io"
+	"iter"
 	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -69,7 +72,27 @@ func writeError(w http.ResponseWriter, status int, message string) {
 func writeJSON[T any](w http.ResponseWriter, status int, value T) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(value) // it fails only if the client has gone
+	_ = json.MarshalWrite(w, value, jsontext.AllowInvalidUTF8(true), json.Deterministic(true)) // it fails only if the client has gone
+}
+
+// streamed is a JSON array that is made while it is sent. Eight whole lists of 20,000 files would exceed the
+// sidecar's memory.
+type streamed[T any] struct {
+	files    iter.Seq[hubcache.File]
+	describe func(hubcache.File) T
+}
+
+// MarshalJSONTo implements json.MarshalerTo.
+func (s streamed[T]) MarshalJSONTo(to *jsontext.Encoder) error {
+	if err := to.WriteToken(jsontext.BeginArray); err != nil {
+		return err
+	}
+	for f := range s.files {
+		if err := json.MarshalEncode(to, s.describe(f)); err != nil {
+			return err
+		}
+	}
+	return to.WriteToken(jsontext.EndArray)
 }
 
 // large describes a file that git has only a pointer to. Its hash has one name in a tree, and another in a model's info.
@@ -96,21 +119,23 @@ func answerInfo(w http.ResponseWriter, q request) {
 		ID   string `json:"blobId"`
 		LFS  *large `json:"lfs,omitempty"`
 	}
-	info := struct {
-		ID       string    `json:"id"`
-		ModelID  string    `json:"modelId"`
-		Commit   string    `json:"sha"`
-		Task     string    `json:"pipeline_tag,omitempty"`
-		Library  string    `json:"library_name,omitempty"`
-		Tags     []string  `json:"tags"`
-		Siblings []sibling `json:"siblings"`
-	}{q.name, q.name, q.commit, q.card["pipeline_tag"], q.card["library_name"], []string{}, []sibling{}}
-	for _, f := range q.entries {
-		if !f.IsDir {
-			info.Siblings = append(info.Siblings, sibling{f.Path, f.Size, q.id(f.Path), q.large(f.Path)})
+	files := func(yield func(hubcache.File) bool) {
+		for _, f := range q.entries {
+			if !f.IsDir && !yield(f) {
+				return
+			}
 		}
 	}
-	writeJSON(w, http.StatusOK, info)
+	describe := func(f hubcache.File) sibling { return sibling{f.Path, f.Size, q.id(f.Path), q.large(f.Path)} }
+	writeJSON(w, http.StatusOK, struct {
+		ID       string            `json:"id"`
+		ModelID  string            `json:"modelId"`
+		Commit   string            `json:"sha"`
+		Task     string            `json:"pipeline_tag,omitempty"`
+		Library  string            `json:"library_name,omitempty"`
+		Tags     []string          `json:"tags"`
+		Siblings streamed[sibling] `json:"siblings"`
+	}{q.name, q.name, q.commit, q.card["pipeline_tag"], q.card["library_name"], []string{}, streamed[sibling]{files, describe}})
 }
 
 func answerTree(w http.ResponseWriter, q request) {
@@ -125,7 +150,9 @@ func answerTree(w http.ResponseWriter, q request) {
 // answerPaths reads a form, or JSON from clients in other languages. It leaves out unknown paths.
 func answerPaths(w http.ResponseWriter, q request) {
 	const maxBody = 1 << 20
-	var asked struct{ Paths []string }
+	var asked struct {
+		Paths []string `json:"paths"`
+	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, q.Body, maxBody))
 	switch {
 	case err != nil:
@@ -146,10 +173,10 @@ func answerPaths(w http.ResponseWriter, q request) {
 			found = append(found, entry)
 		}
 	}
-	writeEntries(w, q.model, found)
+	writeEntries(w, q.model, slices.Values(found))
 }
 
-func writeEntries(w http.ResponseWriter, m *model, files []hubcache.File) {
+func writeEntries(w http.ResponseWriter, m *model, files iter.Seq[hubcache.File]) {
 	type entry struct {
 		Type string `json:"type"`
 		ID   string `json:"oid"`
@@ -157,13 +184,12 @@ func writeEntries(w http.ResponseWriter, m *model, files []hubcache.File) {
 		Path string `json:"path"`
 		LFS  *large `json:"lfs,omitempty"`
 	}
-	entries := make([]entry, len(files))
-	for i, f := range files {
-		if entries[i] = (entry{"file", m.id(f.Path), f.Size, f.Path, m.large(f.Path)}); f.IsDir {
-			entries[i].Type = "directory"
+	writeJSON(w, http.StatusOK, streamed[entry]{files, func(f hubcache.File) entry {
+		if f.IsDir {
+			return entry{Type: "directory", ID: m.id(f.Path), Path: f.Path}
 		}
-	}
-	writeJSON(w, http.StatusOK, entries)
+		return entry{"file", m.id(f.Path), f.Size, f.Path, m.large(f.Path)}
+	}})
 }
 
 // answerRefs calls tags branches too, because the mount does not tell them apart.

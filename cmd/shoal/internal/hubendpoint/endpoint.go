@@ -2,7 +2,7 @@
 // shoal hub-endpoint runs it in a sidecar.
 //
 // A listed model has only the commit and the files that the Pod has mounted, whatever its branch has
-// become. All other requests go to one upstream. Nothing is stored, and no header or query is logged.
+// become. All other requests go to one upstream. No answer is stored, and no header or query is logged.
 package hubendpoint
 
 import (
@@ -30,6 +30,8 @@ type Config struct {
 	Models []string
 	// Upstream is the address of the hub, or of a mirror.
 	Upstream string
+	// OfOtherHub has the source of each model that is not from Upstream, whose model of that name may be another one.
+	OfOtherHub map[string]string
 	// Authorities are trusted for the upstream. nil means those of the system.
 	Authorities *x509.CertPool
 	// Log is required.
@@ -58,6 +60,9 @@ func New(cfg Config) (*Endpoint, error) {
 		m, err := readModel(cfg.Hub, cfg.Cache, name)
 		if err != nil {
 			return nil, fmt.Errorf("read the mounted model %s: %w", name, err)
+		}
+		if m.otherHub = cfg.OfOtherHub[name]; m.otherHub != "" {
+			cfg.Log.Warn("a model is refused, because the container names another hub", "model", name, "source", m.otherHub)
 		}
 		e.models = append(e.models, m)
 		cfg.Log.Info("a model is answered from its mount", "model", name, "commit", m.commit)
@@ -107,6 +112,9 @@ func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch q, answer := route(r); {
 	case answer == nil:
 		e.forward.ServeHTTP(w, r)
+	case q.otherHub != "": // after most other errors, clients would load the model from their cache
+		refuse(w, "RevisionNotFound", fmt.Sprintf("this Pod has %s from %s, but its image or envFrom names the hub %s: "+
+			"add endpoint=%[3]s to its annotation shoal.dev/use", q.name, q.otherHub, e.forward.upstream))
 	case !q.has(q.revision):
 		refuse(w, "RevisionNotFound", fmt.Sprintf("this Pod has only the commit %s of %s, and not %.100q: "+
 			"name that revision in its annotation shoal.dev/use", cmp.Or(q.commit, q.refs[0]), q.name, q.revision))

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"iter"
 	"os"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -21,6 +21,8 @@ import (
 type model struct {
 	// commit is "" if ModelScope has not told it.
 	name, commit string
+	// otherHub is its source if that is not the upstream, or else "".
+	otherHub string
 	// refs are the branches, tags and short commits that show it.
 	refs []string
 	// folder has the files, and entries lists them in the order of their paths.
@@ -146,24 +148,34 @@ func (m *model) has(revision string) bool {
 	return isCommit || revision == "" || revision == "HEAD" || slices.Contains(m.refs, revision)
 }
 
-func (m *model) find(name string) (entry hubcache.File, found bool) {
-	i, found := slices.BinarySearchFunc(m.entries, name, func(f hubcache.File, name string) int {
+// search returns the index of the first entry whose path is not before name.
+func (m *model) search(name string) (i int, found bool) {
+	return slices.BinarySearchFunc(m.entries, name, func(f hubcache.File, name string) int {
 		return strings.Compare(f.Path, name)
 	})
+}
+
+func (m *model) find(name string) (entry hubcache.File, found bool) {
+	i, found := m.search(name)
 	if !found {
 		return hubcache.File{}, false
 	}
 	return m.entries[i], true
 }
 
-// below returns the entries in a folder, which is "" for the top.
-func (m *model) below(folder string, recursive bool) []hubcache.File {
-	return slices.DeleteFunc(slices.Clone(m.entries), func(f hubcache.File) bool {
-		if recursive {
-			return folder != "" && !strings.HasPrefix(f.Path, folder+"/")
+// below yields the entries in a folder, which is "" for the top.
+func (m *model) below(folder string, recursive bool) iter.Seq[hubcache.File] {
+	prefix := strings.TrimPrefix(folder+"/", "/")
+	return func(yield func(hubcache.File) bool) {
+		first, _ := m.search(prefix)
+		for _, f := range m.entries[first:] {
+			rest, isBelow := strings.CutPrefix(f.Path, prefix)
+			isWanted := recursive || !strings.Contains(rest, "/")
+			if !isBelow || isWanted && !yield(f) {
+				return
+			}
 		}
-		return path.Dir(f.Path) != path.Clean(folder)
-	})
+	}
 }
 
 func (m *model) lacksChecksums() bool {

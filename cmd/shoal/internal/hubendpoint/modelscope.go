@@ -6,6 +6,8 @@ import (
 	"path"
 	"strconv"
 	"strings"
+
+	"github.com/shoal-project/shoal/internal/hubcache"
 )
 
 // These answers have the fields that ModelScope's client reads (modelscope_hub: _legacy_api.py, _openapi.py, api.py).
@@ -70,16 +72,15 @@ func answerFiles(w http.ResponseWriter, q request) {
 		ID string `json:"Id"`
 	}
 	recursive, _ := strconv.ParseBool(q.URL.Query().Get("Recursive"))
-	entries := []entry{}
-	for _, f := range q.below(q.file, recursive) {
+	describe := func(f hubcache.File) entry {
 		kind := "blob"
 		if f.IsDir {
 			kind = "tree"
 		}
-		entries = append(entries, entry{path.Base(f.Path), f.Path, kind, q.commit, q.listing.Files[f.Path].SHA256, f.Size})
+		return entry{path.Base(f.Path), f.Path, kind, q.commit, q.listing.Files[f.Path].SHA256, f.Size}
 	}
 	writeData(w, struct {
-		Files           []entry
+		Files           streamed[entry]
 		LatestCommitter committer
-	}{entries, committer{q.commit}})
+	}{streamed[entry]{q.below(q.file, recursive), describe}, committer{q.commit}})
 }

@@ -1,0 +1,26 @@
+//go:build linux
+
+package hubendpoint
+
+import "testing"
+
+// TestUpstreamIsThatOfTheClients: a token goes where it would have gone, and never to the source of a listed model.
+func TestUpstreamIsThatOfTheClients(t *testing.T) {
+	for _, c := range []struct {
+		modelScope          bool
+		variables, upstream string
+		isOfOtherHub        bool
+	}{
+		{false, "", "https://huggingface.co", false},
+		{false, "HF_ENDPOINT=https://mirror/", "https://mirror", false},
+		{false, "HF_ENDPOINT=https://own", "https://own", true},
+		{true, "HF_ENDPOINT=https://own", "https://modelscope.cn", false},
+		{true, "MODELSCOPE_PREFER_AI_SITE=true", "https://www.modelscope.ai", false},
+		{true, "MODELSCOPE_DOMAIN=own", "https://own", true},
+	} {
+		cfg := options{modelScope: c.modelScope}.config([]string{"a/b=https://mirror"}, variables(c.variables))
+		if cfg.Upstream != c.upstream || (cfg.OfOtherHub["a/b"] != "") != c.isOfOtherHub || cfg.Models[0] != "a/b" {
+			t.Errorf("%+v: got %+v", c, cfg)
+		}
+	}
+}

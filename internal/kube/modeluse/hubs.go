@@ -1,0 +1,54 @@
+package modeluse
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"strings"
+)
+
+// sourceOf returns the address at which Shoal reads a model of a hub.
+func (a Admission) sourceOf(m Model) string {
+	return CleanEndpoint(cmp.Or(m.Endpoint, a.Mirrors[m.Kind], clients[m.Kind].site))
+}
+
+// checkHubs returns an error if a container names another hub than the one that Shoal reads. It would get that hub's
+// model of the same name, and the token of the annotation's Secret would go there.
+func (a Admission) checkHubs(p *program) error {
+	for _, m := range p.models {
+		client, hasClient := clients[m.Kind]
+		if !hasClient || p.hasSidecar(client) {
+			continue
+		}
+		variable := client.endpoint
+		if p.variable(variable) == nil && m.Kind == ModelScope {
+			variable = ModelScopeDomainVariable
+		}
+		switch own, isKnown := p.values[variable]; {
+		case p.variable(variable) == nil || isKnown && own == "":
+		case !isKnown || isUnknown(own):
+			p.warn("gets %s from %s, and admission cannot compare that with its %s: give the variable a plain value",
+				m.Address(), a.sourceOf(m), variable)
+		case !SameHub(own, a.sourceOf(m)):
+			return fmt.Errorf("has %s=%s, but would get %s from %s: add endpoint=%[2]s to the annotation, or remove the variable",
+				variable, withoutLogin(own), m.Address(), a.sourceOf(m))
+		}
+	}
+	return nil
+}
+
+// SameHub reports whether two addresses differ only in their spelling or their login.
+func SameHub(a, b string) bool {
+	spelling := strings.NewReplacer("://www.", "://", "://hf.co/", "://huggingface.co/")
+	return spelling.Replace(withoutLogin(a)+"/") == spelling.Replace(withoutLogin(b)+"/")
+}
+
+// withoutLogin returns an address in one spelling, and with nothing that may be secret.
+func withoutLogin(address string) string {
+	u, err := url.Parse(CleanEndpoint(strings.TrimSpace(address)))
+	if err != nil {
+		return "ADDRESS"
+	}
+	defaultPort := map[string]string{"http": ":80", "https": ":443"}[u.Scheme]
+	return u.Scheme + "://" + strings.TrimSuffix(strings.ToLower(u.Host), defaultPort) + u.EscapedPath()
+}
