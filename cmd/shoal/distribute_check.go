@@ -1,8 +1,6 @@
 package main
 
 import (
-	"errors"
-
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/rest"
 
@@ -12,10 +10,10 @@ import (
 )
 
 // checkUpload returns an error if source cannot become the model of md. A version that is packed
-// already may hold logins: publish.Pack sends them only if they give its digest again.
+// already may fail newer checks: publish.Pack takes its files only if they give its digest again.
 func (f *distributeFlags) checkUpload(cmd *cobra.Command, source string, config *rest.Config, md *v1alpha1.ModelDistribution) error {
 	refused := f.uploader.Check(cmd, source)
-	if _, ok := errors.AsType[*publish.LoginError](refused); !ok || f.print {
+	if !publish.IsRefusal(refused) || f.print {
 		return refused
 	}
 	client, err := distribution.NewClient(config, md.Namespace, true)

@@ -79,9 +79,7 @@ func (r *distribution) upload(ctx context.Context) (key string, err error) {
 var errUploadRefused = errors.New("the files cannot be uploaded")
 
 func isRefusal(err error) bool {
-	_, incomplete := errors.AsType[*publish.IncompleteError](err)
-	_, hasLogin := errors.AsType[*publish.LoginError](err)
-	return incomplete || hasLogin || lacksRoom(err) || publish.HasOtherContent(err) || errors.Is(err, errUploadRefused)
+	return publish.IsRefusal(err) || lacksRoom(err) || publish.HasOtherContent(err) || errors.Is(err, errUploadRefused)
 }
 
 // adviseOnContent says what to do if the version has other files.

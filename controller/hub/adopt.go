@@ -269,7 +269,7 @@ func (r packResult) is(image v1alpha1.PackedImage) bool {
 	return r.Digest.String() == image.Digest
 }
 
-// bringBack adopts an image of a model that Pods have named, or packs its revision with all checks
+// bringBack adopts an image of a model that Pods have named, or packs its revision with the limits
 // of a new model. The repository belongs to their namespace, so it needs no record of the image.
 func (r packRun) bringBack(ctx context.Context, image v1alpha1.PackedImage) (_ packResult, adopted bool, _ error) {
 	if followsSource(r.md) {
@@ -283,10 +283,19 @@ func (r packRun) bringBack(ctx context.Context, image v1alpha1.PackedImage) (_ p
 		return packResult{}, false, err
 	}
 	r.md = r.md.DeepCopy()
-	r.md.Status.PackingRules = image.PackingRules
-	record.Pin(&r.md.Spec.ModelSource, image.Revision)
+	pinToRecorded(r.md, image)
 	result, err := r.pack(ctx)
 	return result, false, err
+}
+
+// pinToRecorded lets md name the files of an image. If that was packed before, newer checks of
+// completeness must not refuse them.
+func pinToRecorded(md *v1alpha1.ModelDistribution, image v1alpha1.PackedImage) {
+	md.Status.PackingRules = image.PackingRules
+	record.Pin(&md.Spec.ModelSource, image.Revision)
+	if image.Digest != "" {
+		md.Spec.ModelSource.AllowIncomplete = true
+	}
 }
 
 // withSignatures gives an image its saved signatures.

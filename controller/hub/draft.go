@@ -81,8 +81,7 @@ func (r packRun) makeDraft(ctx context.Context) (draftResult, error) {
 		pinned, isPinned = *status.Recorded, true
 	}
 	if isPinned {
-		r.md.Status.PackingRules = pinned.PackingRules
-		record.Pin(&r.md.Spec.ModelSource, pinned.Revision)
+		pinToRecorded(r.md, pinned)
 	} else if found, err := r.findRecord(ctx); found != nil || err != nil {
 		return draftResult{unsuited: "its record is being read"}, err // status.recorded then starts another run
 	}

@@ -101,6 +101,19 @@ func TestIdleModel(t *testing.T) {
 	s.leavesNothing(md)
 }
 
+// TestNewChecksSpareAPackedModel: an earlier release has packed files that a new model must not have.
+func TestNewChecksSpareAPackedModel(t *testing.T) {
+	s := newSite(t)
+	first := s.source.Commit(siteModel, map[string][]byte{"model-00001-of-00002.bin": {0x80, 2}})
+	md := s.named(modeluse.HuggingFace)
+	md.Spec.ModelSource.AllowIncomplete = true
+	md = s.apply(md)
+	md.Spec.ModelSource.AllowIncomplete = false
+	s.frees(md)
+	s.wakes(md)
+	s.has(md, first, "")
+}
+
 // TestTimeFreesNoImage: a workload scales from zero while its source is down, also after a restore.
 func TestTimeFreesNoImage(t *testing.T) {
 	s := newSite(t)

@@ -150,7 +150,7 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 		Source: source, Files: files, Target: target, Tag: t.To.Tag, Uploads: p.Uploads, InTurns: true, Described: layers.add,
 		StateDir: t.StateDir, Progress: progress.update, Finished: progress.finish, Warn: progress.warn, Log: p.Log,
 		Rules: t.Rules, Repeatable: t.Rules != model.Rules1, Expect: t.Expect, KeepTag: t.KeepTag, EarlierChecksums: contents.Checksums(),
-		AllowIncomplete: t.Source.AllowIncomplete || t.Expect != "", // newer checks must not refuse an older image
+		AllowIncomplete: t.Source.AllowIncomplete,
 	}, progress)
 	if err = registries.WithAdvice(err); err != nil {
 		_, tagTaken := errors.AsType[*publish.TagError](err)

@@ -18,7 +18,7 @@ func (p *Packer) CheckRepackable(ctx context.Context, t Task, image v1alpha1.Pac
 		return errNoCommit
 	}
 	t = t.pinnedTo(image)
-	t.Expect = "" // a model wakes with all checks of a new one
+	t.Expect = "" // a model wakes with the checks for logins and links of a new one
 	if t.Source.Image != nil {
 		return p.checkSourceImage(ctx, t, image.Revision)
 	}
@@ -35,11 +35,7 @@ func (p *Packer) CheckRepackable(ctx context.Context, t Task, image v1alpha1.Pac
 	if err := l.probe(ctx, len(l.files)); err != nil {
 		return err
 	}
-	if t.Source.AllowIncomplete {
-		return publish.CheckLogins(ctx, l.source, l.files)
-	}
-	_, err = publish.Check(ctx, l.source, l.files)
-	return err
+	return publish.CheckLogins(ctx, l.source, l.files)
 }
 
 // checkSourceImage checks all manifests and blobs of the image with the digest `revision`.

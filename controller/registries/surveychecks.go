@@ -2,7 +2,6 @@ package registries
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
@@ -37,13 +36,15 @@ func (s *surveyor) checkArtifact(ctx context.Context, artifact *publish.ImageSou
 	if s.md.Status.Digest != "" {
 		return nil
 	}
+	if dropped := artifact.Dropped(); len(dropped) > 0 && !s.md.Spec.ModelSource.AllowIncomplete {
+		return s.noteRefusal(&publish.IncompleteError{Problems: dropped})
+	}
 	return s.noteRefusal(artifact.CheckNamedFiles(ctx))
 }
 
 // noteRefusal adds the result of a check to Refusals, or returns it if the check could not be made.
 func (s *surveyor) noteRefusal(err error) error {
-	_, incomplete := errors.AsType[*publish.IncompleteError](err)
-	if _, hasLogins := errors.AsType[*publish.LoginError](err); incomplete || hasLogins {
+	if publish.IsRefusal(err) {
 		s.Refusals = append(s.Refusals, WithAdvice(err))
 		return nil
 	}

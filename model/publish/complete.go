@@ -3,6 +3,7 @@ package publish
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -31,6 +32,13 @@ func (e *IncompleteError) Error() string {
 	return text
 }
 
+// IsRefusal reports whether err says that Check refuses a source.
+func IsRefusal(err error) bool {
+	_, hasLogins := errors.AsType[*LoginError](err)
+	_, isIncomplete := errors.AsType[*IncompleteError](err)
+	return hasLogins || isIncomplete
+}
+
 const (
 	// The prefix of a git-lfs pointer, and the range of its size in bytes (git-lfs/docs/spec.md). A
 	// pointer contains a version, a sha256 and a size.
@@ -52,8 +60,9 @@ const (
 )
 
 // Check looks for signs that parts of a model are missing: gaps in shards, git-lfs pointers,
-// unfinished or failed downloads, and weights that are empty, text, or shorter than their header says. It reads
-// only small files and headers. files are those that source has listed.
+// unfinished or failed downloads, what the source has dropped, and weights that are empty, text, or
+// shorter than their header says. It reads only small files and headers.
+// files are those that source has listed.
 //
 // It calls CheckLogins first. The error is a *LoginError, an *IncompleteError or an error of the
 // source. Warnings are returned with it.
@@ -135,6 +144,9 @@ type checker struct {
 
 func (c *checker) checkDownloads(ctx context.Context) {
 	gaps := choice.FindGaps(ctx, c.source)
+	if s, ok := c.source.(interface{ Dropped() []string }); ok {
+		gaps.Problems = append(gaps.Problems, s.Dropped()...)
+	}
 	for _, text := range gaps.Problems {
 		c.refuse("%s", text)
 	}

@@ -35,7 +35,7 @@ func TestCheckWarns(t *testing.T) {
 	for want, files := range map[string]bytesSource{
 		"b-00001-of-00003.safetensors is part of": {index: indexOfA, "a.safetensors": tensor, "b-00001-of-00003.safetensors": tensor},
 		"names only missing files":                {index: indexOfA, "b.safetensors": tensor},
-		"no valid index":                          {index: "<html>"},
+		"no valid index":                          {index: `{"weight_map": 1}`},
 		"a.gguf (5 bytes) is not checked":         {"a.gguf": "noise"},
 	} {
 		if got, err := checkSource(t, files); err != nil || len(got) != 1 || !strings.Contains(got[0], want) {
@@ -87,6 +87,8 @@ func TestIncompleteModels(t *testing.T) {
 		// Many models have two sets of weights, and users download one of them.
 		"an index without its shards": {bytesSource{"pytorch_model.bin.index.json": index, "model.safetensors": "a"}, nil},
 		"an index of something else":  {bytesSource{"x.index.json": "[1]"}, nil},
+
+		"a web page as the index": {bytesSource{"model.safetensors.index.json": "<html>"}, []string{"model.safetensors.index.json is no JSON"}},
 
 		"six digits": {bytesSource{"model-00001-of-000002.safetensors": "a"}, []string{"model-00002-of-000002.safetensors is missing"}},
 		"no padding": {bytesSource{"model-2-of-2.safetensors": "a"}, []string{"model-1-of-2.safetensors is missing"}},

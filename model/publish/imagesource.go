@@ -227,13 +227,18 @@ func (a *ImageSource) CheckNamedFiles(ctx context.Context) error {
 }
 
 // Warnings says what the files of the last List lack, compared with the image.
-func (a *ImageSource) Warnings() (warnings []string) {
-	if base := a.image.BaseKit; base != "" {
-		warnings = append(warnings, fmt.Sprintf("the model of this kit is in the kit %.200q, which is "+
-			"not packed: to get both, run `kit unpack` and push the folder", base))
-	}
+func (a *ImageSource) Warnings() []string {
 	tools := choice.Warning("files that tools keep for themselves are left out: %s", slices.Sorted(slices.Values(a.toolFiles)))
-	return slices.Concat(warnings, tools, a.choice.Warnings())
+	return slices.Concat(tools, a.choice.Warnings())
+}
+
+// Dropped names the kit that has the model, if the image is a kit without one.
+func (a *ImageSource) Dropped() []string {
+	if a.image.BaseKit == "" {
+		return nil
+	}
+	return []string{fmt.Sprintf("the model of this kit is in the kit %.200q, which is "+
+		"not packed: to get both, run `kit unpack` and push the folder", a.image.BaseKit)}
 }
 
 // Unfinished returns the files that the last List has left out, and that belong to running downloads.

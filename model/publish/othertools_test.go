@@ -61,6 +61,7 @@ func TestOtherTools(t *testing.T) {
 		want, repacked   tree  // repacked: if it differs
 		byRules1         string
 		refusal, warning string
+		lacks            string // what Check names
 	}{
 		"ollama": {
 			blobs: blobs{text(docker, "{}"), text("ollama.image.model", "w"), text("ollama.image.projector", "p"),
@@ -91,7 +92,7 @@ func TestOtherTools(t *testing.T) {
 		},
 		"kit on another kit": {
 			blobs: blobs{text(kit+"config.v1+json", `{"model":{"path":"r.example/base:v1"}}`), blob(kit+"code.v1.tar", one("c"))},
-			want:  tree{"c": "x"}, warning: "r.example/base:v1",
+			want:  tree{"c": "x"}, lacks: "r.example/base:v1",
 		},
 		"wrong labels": {
 			blobs: blobs{text(pack, "{}"), blob(weight+"tar+gzip", one("a")), blob(weight+"tar", gzipOf(t, one("b"))), blob(weight+"tar+gzip", zstdOf(t, one("c")))},
@@ -146,6 +147,12 @@ func TestOtherTools(t *testing.T) {
 				c.repacked = c.want
 			}
 			checkPulledModes(t, repo, "packed", c.repacked)
+			if c.lacks != "" {
+				_, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: source, Target: repo, Tag: "refused"})
+				if _, ok := errors.AsType[*publish.IncompleteError](err); !ok || !strings.Contains(err.Error(), c.lacks) {
+					t.Errorf("%v, want %q", err, c.lacks)
+				}
+			}
 			if got := strings.Join(source.Warnings(), "\n"); !strings.Contains(got, c.warning) || c.warning == "" && got != "" {
 				t.Errorf("warnings %q, want %q", got, c.warning)
 			}

@@ -63,7 +63,7 @@ type PackConfig struct {
 	// reused layer keeps the checksums of the source that it was first packed from.
 	Repeatable bool
 	// Expect is the digest that the image must have, or "". Any other one is a *DigestError.
-	// Logins are packed only if this image holds them.
+	// It implies AllowIncomplete. Logins are packed only if this image holds them.
 	Expect digest.Digest
 	// EarlierChecksums has, for images that were packed before, the source's checksums in their file tables, in the
 	// order of the paths. The files of such an image give it again, even if the source has other checksums now.
@@ -283,7 +283,7 @@ func (p *packer) planLayers(ctx context.Context, cfg PackConfig) (err error) {
 		p.logins, err = found, nil
 	}
 	var doubts []string
-	if err == nil && !cfg.AllowIncomplete {
+	if err == nil && !cfg.AllowIncomplete && cfg.Expect == "" { // newer checks must not refuse an older image
 		doubts, err = checkComplete(ctx, p.source, files)
 	}
 	for _, text := range slices.Concat(modelSigWarnings(ctx, p.source, files), ListingWarnings(ctx, p.source), doubts) {

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 	"github.com/shoal-project/shoal/model"
@@ -98,6 +99,8 @@ func (c *shardCheck) checkIndex(index string, text []byte) {
 	switch {
 	case ofWeights && errors.Is(err, io.ErrUnexpectedEOF):
 		c.refuse("%s ends in the middle: download it again", index)
+	case ofWeights && err != nil && utf8.Valid(text) && !bytes.HasPrefix(bytes.TrimLeft(text, "\ufeff \t\r\n"), []byte("{")):
+		c.refuse("%s is no JSON object: it may be a web page or an error that a download has saved; download it again", index)
 	case ofWeights && err != nil:
 		c.warn("%s is not checked, because it is no valid index: %v", index, err)
 	}

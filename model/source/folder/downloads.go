@@ -72,6 +72,11 @@ func (s *Source) cachedDownload(snapshot string) (choice.Download, bool) {
 	for _, lock := range s.abandonedLocks(cache) {
 		d.UnfinishedBlobs[strings.TrimSuffix(filepath.Base(lock), ".lock")] = true
 	}
+	for _, name := range s.hubCache.unfinished() { // a copy of the cache may lack the locks
+		if blob, _, _ := strings.Cut(name, "."); !exists(cache, "blobs", blob) {
+			d.UnfinishedBlobs[blob] = true
+		}
+	}
 	return d, true
 }
 

@@ -67,6 +67,7 @@ type Source struct {
 	lastChoice    *choice.Choice
 	downloadRoots []string // folders of the model into which a client may have downloaded
 	warnings      []string
+	dropped       []string
 }
 
 // listedFile is a file as List found it.

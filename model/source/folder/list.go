@@ -28,11 +28,11 @@ type walk struct {
 	choice *choice.Choice
 	sums   map[string]cachedChecksum
 
-	files      []model.File
-	found      map[string]listedFile
-	withTools  []string // the folders of the model that contain a folder of a tool
-	unfollowed []string // links to folders
-	inLink     bool     // whether the walk is below a link to a folder
+	files     []model.File
+	found     map[string]listedFile
+	withTools []string // the folders of the model that contain a folder of a tool
+	dropped   []string // links to folders that are not followed, although the patterns choose files there
+	inLink    bool     // whether the walk is below a link to a folder
 }
 
 // List implements publish.Source. If it finds a link that leads out of the folder, or a special file
@@ -53,10 +53,9 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	}
 	w.choice.LogTools(s.log)
 	s.mu.Lock()
-	s.listed, s.lastChoice, s.downloadRoots = w.found, w.choice, w.withTools
+	s.listed, s.lastChoice, s.downloadRoots, s.dropped = w.found, w.choice, w.withTools, w.dropped
 	s.warnings = slices.Concat(
 		w.choice.Warnings(),
-		choice.Warning("links to folders are not followed: %s (replace them by copies, or exclude them)", w.unfollowed),
 		// The cache holds the files of all revisions, so this revision may still be complete.
 		choice.Warning("the cache holds unfinished downloads: %s (check that the model is complete)", s.hubCache.unfinished()),
 	)
@@ -120,11 +119,36 @@ func (w *walk) addLinkedFolder(ctx context.Context, name, abs string) error {
 		defer func() { w.inLink = false }()
 		return w.addFolder(ctx, name, target)
 	}
-	if !w.globs.Match(name) {
-		w.unfollowed = append(w.unfollowed, name)
-		return nil
+	const advice = "replace it by a copy, or exclude it"
+	if w.globs.Match(name) {
+		return fmt.Errorf("model folder %q: is %s, to %s: %s", name, reason, target, advice)
 	}
-	return fmt.Errorf("model folder %q: is %s, to %s: replace it by a copy, or exclude it", name, reason, target)
+	// This is no error of List, because images that were packed without these files must be packed again.
+	if w.mayHaveChosenFile(ctx, name, target, map[string]bool{}) {
+		w.dropped = append(w.dropped, fmt.Sprintf("%s is %s, so the files that the patterns choose there are missing: %s", name, reason, advice))
+	}
+	return ctx.Err()
+}
+
+// mayHaveChosenFile looks only at the names in a linked folder. It is true for a folder that it must not
+// or cannot read. seen has the folders that it has been in, which ends circles.
+func (w *walk) mayHaveChosenFile(ctx context.Context, dir, absDir string, seen map[string]bool) bool {
+	target, err := filepath.EvalSymlinks(absDir)
+	if seen[target] || w.choice.OfTool(dir) || w.globs.ExcludesFolder(dir) {
+		return false
+	}
+	if err != nil || ctx.Err() != nil || !w.allows(target) {
+		return true
+	}
+	seen[target] = true
+	entries, err := os.ReadDir(target)
+	return err != nil || slices.ContainsFunc(entries, func(entry fs.DirEntry) bool {
+		name, abs := path.Join(dir, entry.Name()), filepath.Join(target, entry.Name())
+		if !entry.Type().IsRegular() && isDir(abs) {
+			return w.mayHaveChosenFile(ctx, name, abs, seen)
+		}
+		return w.globs.Match(name) && !w.choice.OfTool(name)
+	})
 }
 
 func (w *walk) addFile(name, abs string) error {
@@ -205,6 +229,13 @@ func (s *Source) Warnings() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.warnings
+}
+
+// Dropped has a sentence for each part of the model that List could not include.
+func (s *Source) Dropped() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.dropped
 }
 
 // Unfinished returns the downloads into this folder that have not ended. The model lacks their files.

@@ -158,3 +158,30 @@ func TestChecksumFile(t *testing.T) {
 		}
 	}
 }
+
+// TestLinkedFolderWithChosenFiles: the patterns do not match the link itself, so List accepts it.
+func TestLinkedFolderWithChosenFiles(t *testing.T) {
+	const linked = "m/a.json shared/w.pt m/enc>/shared"
+	for name, c := range map[string]struct{ entries, include, exclude, within, want string }{
+		"by extension":           {entries: linked, include: "*.json *.pt", want: "refused: enc is a link"},
+		"by path":                {entries: linked, include: "*.json enc/*", want: "refused: enc is a link"},
+		"by folder":              {entries: linked, include: "*.json enc/", want: "refused: enc is a link"},
+		"behind a further link":  {entries: "m/a.json deep/b.json shared/d>/deep m/enc>/shared", include: "*.json", want: "refused: enc is a link"},
+		"a link in a link":       {entries: "m/c/b.json m/a/c>../c m/b>a", include: "*.json", want: "refused: b/c is a link"},
+		"out of a volume":        {entries: linked, include: "*.json", within: "m", want: "refused: enc is a link"},
+		"no chosen file":         {entries: linked, include: "*.json", want: "accepted"},
+		"a circle without one":   {entries: linked + " shared/self>.", include: "*.json", want: "accepted"},
+		"only files of tools":    {entries: linked + " shared/.cache/b.json", include: "*.json", want: "accepted"},
+		"its file is excluded":   {entries: linked, include: "*.json *.pt", exclude: "w.pt", want: "accepted"},
+		"the folder is excluded": {entries: linked, include: "*.json *.pt", exclude: "enc", want: "accepted"},
+	} {
+		root := tree(t, c.entries)
+		cfg := Config{Files: source.Globs{Include: strings.Fields(c.include), Exclude: strings.Fields(c.exclude)}}
+		if c.within != "" {
+			cfg.Within = filepath.Join(root, c.within)
+		}
+		if got := verdict(t, filepath.Join(root, "m"), cfg); !strings.HasPrefix(got, c.want) {
+			t.Errorf("%s: want %s, got %s", name, c.want, got)
+		}
+	}
+}
