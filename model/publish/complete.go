@@ -32,11 +32,14 @@ func (e *IncompleteError) Error() string {
 	return text
 }
 
+// ErrAmbiguous means that several models have the chosen quantization. Nothing was sent.
+var ErrAmbiguous = errors.New("the quantization is ambiguous")
+
 // IsRefusal reports whether err says that Check refuses a source.
 func IsRefusal(err error) bool {
 	_, hasLogins := errors.AsType[*LoginError](err)
 	_, isIncomplete := errors.AsType[*IncompleteError](err)
-	return hasLogins || isIncomplete
+	return hasLogins || isIncomplete || errors.Is(err, ErrAmbiguous)
 }
 
 const (
@@ -64,8 +67,8 @@ const (
 // shorter than their header says. It reads only small files and headers.
 // files are those that source has listed.
 //
-// It calls CheckLogins first. The error is a *LoginError, an *IncompleteError or an error of the
-// source. Warnings are returned with it.
+// It calls CheckLogins first. The error is a *LoginError, an *IncompleteError, ErrAmbiguous or an
+// error of the source. Warnings are returned with it.
 func Check(ctx context.Context, source Source, files []model.File) (warnings []string, err error) {
 	if err := CheckLogins(ctx, source, files); err != nil {
 		return nil, err
@@ -75,6 +78,9 @@ func Check(ctx context.Context, source Source, files []model.File) (warnings []s
 }
 
 func checkComplete(ctx context.Context, source Source, files []model.File) (warnings []string, err error) {
+	if s, ok := source.(narrowedSource); ok && s.Ambiguity() != "" {
+		return nil, fmt.Errorf("%w: %s", ErrAmbiguous, s.Ambiguity())
+	}
 	c := &checker{source: source, splits: map[int][]string{}}
 	c.checkDownloads(ctx)
 	if err = c.checkNames(files); err == nil {

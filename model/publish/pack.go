@@ -55,7 +55,7 @@ type PackConfig struct {
 	Previous []string
 	// Lender is read instead of Source, as far as it has the same files. It may be nil.
 	Lender *Lender
-	// AllowIncomplete packs the model even if parts of it seem to be missing. See IncompleteError.
+	// AllowIncomplete packs the model even if parts of it seem to be missing. See IncompleteError and ErrAmbiguous.
 	AllowIncomplete bool
 	// Rules are the packing rules. The source has to choose its files by the same ones.
 	Rules model.Rules
@@ -142,8 +142,8 @@ type packer struct {
 // interrupted, the next call resumes the uploads.
 //
 // The error is that of the source (a file that changed while it was packed, a wrong checksum), that
-// of the registry, a *LoginError, an *IncompleteError, or a *model.PathError for a file that cannot
-// be in an image.
+// of the registry, a *LoginError, an *IncompleteError, ErrAmbiguous, or a *model.PathError for a file
+// that cannot be in an image.
 func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 	if cfg.Source == nil || cfg.Target == nil || cfg.Tag == "" {
 		return nil, errors.New("pack: source, target and tag are needed")

@@ -107,6 +107,7 @@ func SourceWarnings(source Source) []string {
 // narrowedSource is a Source that knows the formats of weights. See choice.Outcome.
 type narrowedSource interface {
 	Advice(ctx context.Context) []string
+	Ambiguity() string
 	LeftOut() []string
 	DescribeLeftOut(maxNames int) string
 	ChangedByRules() string

@@ -96,11 +96,8 @@ func pushCommand() *cobra.Command {
 				Progress: t.progress, Log: t.log,
 			})
 			end()
-			if _, ok := errors.AsType[*publish.IncompleteError](err); ok {
-				return fmt.Errorf("%w\nto push it nevertheless, add --allow-incomplete", err)
-			}
 			if err != nil {
-				return err
+				return withFlagAdvice(err, "push")
 			}
 			return printPushed(cmd, args[1], res, asJSON)
 		},
@@ -116,6 +113,17 @@ func pushCommand() *cobra.Command {
 	uploads.RegisterFlags(cmd.Flags(), &sending)
 	registerPrevious(cmd, &previous)
 	return cmd
+}
+
+// withFlagAdvice adds to a refusal of a source which flags end it.
+func withFlagAdvice(err error, verb string) error {
+	if _, ok := errors.AsType[*publish.IncompleteError](err); ok {
+		return fmt.Errorf("%w\nto %s it nevertheless, add --allow-incomplete", err, verb)
+	}
+	if errors.Is(err, publish.ErrAmbiguous) {
+		return fmt.Errorf("%w\nin a command, these options are --exclude and --include", err)
+	}
+	return err
 }
 
 func printPushed(cmd *cobra.Command, reference string, res *publish.PackResult, asJSON bool) error {

@@ -64,6 +64,42 @@ func TestPushChoosesWeights(t *testing.T) {
 	r.run(true, "(model.sig)", "verify", r.ref, r.keyFlag)
 }
 
+// TestAmbiguousQuantization: a push is refused until the user follows one of its remedies.
+func TestAmbiguousQuantization(t *testing.T) {
+	r := newSigningRig(t)
+	for _, name := range []string{"a-Q4_0.gguf", "a-Q8_0.gguf", "b-Q4_0.gguf", "b-Q8_0.gguf"} {
+		os.WriteFile(filepath.Join(r.dir, name), []byte("GGUF\x03"+strings.Repeat("\x00", 19)), 0o644)
+	}
+	push := func(succeeds bool, want string, flags ...string) {
+		t.Helper()
+		r.run(succeeds, want, append([]string{"push", r.dir, r.ref, "--state", t.TempDir(), "--quantization=Q4_0"}, flags...)...)
+	}
+	push(false, "For a-Q4_0.gguf, add exclude=b-*.gguf. For b-Q4_0.gguf, add exclude=a-*.gguf")
+	push(true, "", "--exclude=b-*.gguf")
+	if files := publish.FilesOf(orPanic(model.Resolve(t.Context(), r.repo, "v1")).Layers); len(files) != 1 {
+		t.Errorf("the image has %v", files)
+	}
+	push(true, "", "--include=*,a-Q4_0.gguf,b-Q4_0.gguf")
+
+	cmd, both := &cobra.Command{}, orPanic(model.Resolve(t.Context(), r.repo, "v1")).Digest()
+	cmd.SetContext(t.Context())
+	cmd.SetErr(io.Discard)
+	u := Uploader{state: t.TempDir()}
+	u.from.files.Quantization = "Q4_0"
+	if err := u.Check(cmd, r.dir); !publish.IsRefusal(err) {
+		t.Errorf("a new version: %v", err)
+	}
+	err := u.Upload(cmd, r.dir)(t.Context(), distribution.UploadTask{
+		Tag: "v2", Expect: both,
+		Open: func(registry.Config) (*registry.Repository, error) {
+			return registry.Open(r.ref, registry.Config{PlainHTTP: true})
+		},
+	})
+	if err != nil {
+		t.Errorf("a version that was packed before: %v", err)
+	}
+}
+
 // TestRepeatedByNewerRules: a push says that it gives another digest, and an upload keeps its version.
 func TestRepeatedByNewerRules(t *testing.T) {
 	r := newSigningRig(t)

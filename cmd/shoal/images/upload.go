@@ -2,8 +2,6 @@ package images
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
@@ -55,10 +53,7 @@ func (u *Uploader) Check(cmd *cobra.Command, name string) error {
 		return publish.CheckLogins(cmd.Context(), src.files, files)
 	}
 	_, err = publish.Check(cmd.Context(), src.files, files)
-	if _, ok := errors.AsType[*publish.IncompleteError](err); ok {
-		return fmt.Errorf("%w\nto upload it nevertheless, add --allow-incomplete", err)
-	}
-	return err
+	return withFlagAdvice(err, "upload")
 }
 
 // UploadFile is Upload for a file that the command has written itself. state is a folder for its own use.

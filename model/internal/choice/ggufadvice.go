@@ -20,43 +20,74 @@ const maxRivals = 6
 // anyQuantization matches what the names of one model's quantizations differ in.
 var anyQuantization = regexp.MustCompile(`(?i)(UD-)?(` + knownQuantization + `)(-\?+-of-\d+)?`)
 
-// warnOfGGUF warns of the GGUF models that a quantization keeps besides the one that the user means.
-func (v *inventory) warnOfGGUF() (warnings []string) {
-	want := v.globs.Quantization
-	if want == "" || len(v.matched) > maxAdvised {
-		return nil
+// Ambiguity says how to choose among several models that have the quantization of the last listing.
+// It is "" if there is only one, or if the patterns name each in full.
+func (o *Outcome) Ambiguity() string {
+	v := o.last.Load()
+	if v == nil {
+		return ""
 	}
-	models := ggufModels(v.matched)
-	isWanted, err := matchQuantization(models, want)
-	if err != nil { // earlier rules have other models
-		return nil
+	text, rivals := v.findRivals(v.wantedGGUF())
+	if len(rivals) == 0 {
+		return ""
 	}
-	var wanted, doubtful []model.File
-	for _, f := range models {
-		switch _, isKept := v.sizes[f.Path]; {
-		case isWanted(f.Path):
-			wanted = append(wanted, f)
-		case isKept && !v.isNamedInFull(f.Path):
-			doubtful = append(doubtful, f)
+	for _, r := range rivals {
+		if r.exclude != "" {
+			text = withRemedy(text, ". For "+Names([]string{r.series})+", add ", r.exclude)
 		}
 	}
-	warnings = v.warnOfRivals(models, wanted)
+	return text + ". If a program needs them all, name each in include, as in include=*,FILE,FILE"
+}
+
+// wantedGGUF returns the GGUF models, and those of them that have the quantization.
+func (v *inventory) wantedGGUF() (models, wanted []model.File) {
+	if v.globs.Quantization == "" || len(v.matched) > maxAdvised {
+		return nil, nil
+	}
+	models = ggufModels(v.matched)
+	isWanted, err := matchQuantization(models, v.globs.Quantization)
+	if err != nil { // earlier rules have other models
+		return nil, nil
+	}
+	return models, slices.DeleteFunc(slices.Clone(models), func(f model.File) bool { return !isWanted(f.Path) })
+}
+
+// warnOfGGUF warns of the GGUF models that a quantization keeps besides the one that the user means.
+// A model that was packed with rivals keeps them, so each of them gets a warning.
+func (v *inventory) warnOfGGUF() (warnings []string) {
+	models, wanted := v.wantedGGUF()
+	sizes := sizesOfSeries(wanted)
+	problem, rivals := v.findRivals(models, wanted)
+	for _, r := range rivals {
+		text := fmt.Sprintf("%s. A program that needs only %s does not read %s",
+			problem, Names([]string{r.series}), units.BytesSize(float64(bytesOf(wanted)-sizes[r.series])))
+		warnings = append(warnings, withRemedy(text, toSaveSpace, r.exclude))
+	}
+	doubtful := slices.DeleteFunc(models, func(f model.File) bool {
+		_, isWanted := sizes[seriesName(f.Path)]
+		_, isKept := v.sizes[f.Path]
+		return isWanted || !isKept || v.isNamedInFull(f.Path)
+	})
 	if bytesOf(doubtful) > bytesOf(wanted)/sizeFactor {
 		paths := missingIn(nil, doubtful)
 		text := fmt.Sprintf("these files are not in %s, but stay because they may be parts of the model: %s. "+
-			"A program that loads none of them does not read %s", asPattern(want), Names(seriesOf(paths)), sizeText(doubtful))
+			"A program that loads none of them does not read %s",
+			asPattern(v.globs.Quantization), Names(seriesOf(paths)), sizeText(doubtful))
 		warnings = append(warnings, withRemedy(text, toSaveSpace, v.excludeGGUF(paths)))
 	}
 	return warnings
 }
 
-// warnOfRivals returns a warning for each wanted model, the largest first, if there are several.
+// rival is one of several models with the wanted quantization. exclude is the option that keeps only this one, or "".
+type rival struct{ series, exclude string }
+
+// findRivals returns the largest wanted models, and what is wrong with them, if there are several.
 // Offline, llama.cpp takes the first that the node's file system lists.
-func (v *inventory) warnOfRivals(models, wanted []model.File) (warnings []string) {
+func (v *inventory) findRivals(models, wanted []model.File) (problem string, largest []rival) {
 	sizes := sizesOfSeries(wanted)
 	isUnnamed := func(f model.File) bool { return !v.isNamedInFull(f.Path) }
 	if len(sizes) < 2 || !slices.ContainsFunc(wanted, isUnnamed) {
-		return nil
+		return "", nil
 	}
 	rivals := slices.SortedFunc(maps.Keys(sizes), func(a, b string) int {
 		return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b))
@@ -81,12 +112,10 @@ func (v *inventory) warnOfRivals(models, wanted []model.File) (warnings []string
 				others = append(others, f.Path)
 			}
 		}
-		text := fmt.Sprintf("%d models match the quantization %s, so llama.cpp may load another one on each node: %s. "+
-			"A program that needs only %s does not read %s", len(rivals), asPattern(v.globs.Quantization), Names(rivals),
-			Names([]string{only}), units.BytesSize(float64(bytesOf(wanted)-sizes[only])))
-		warnings = append(warnings, withRemedy(text, toSaveSpace, v.excludeGGUF(others)))
+		largest = append(largest, rival{only, v.excludeGGUF(others)})
 	}
-	return warnings
+	return fmt.Sprintf("%d models match the quantization %s, so llama.cpp may load another one on each node: %s",
+		len(rivals), asPattern(v.globs.Quantization), Names(rivals)), largest
 }
 
 // excludeGGUF returns the option that removes these files and no other packed one, or "".
