@@ -41,7 +41,14 @@ func TestReferrerHabits(t *testing.T) {
 				dir, copied := t.TempDir(), front+"/models/copy:"+form
 				must(t, os.WriteFile(filepath.Join(dir, "weights"), []byte(form), 0o644))
 				sign(t, repo, r.push(dir, form).Digest())
-				succeed(t, "copy", repo.Name()+":"+form, copied)
+				args := []string{"copy", repo.Name() + ":" + form, copied}
+				if name == "403" { // the API may have further signatures
+					if res := finish(t, shoal(t, args...)); res.code == 0 || !strings.Contains(res.stderr, "may lack signatures") {
+						t.Errorf("%v: %+v", args, res)
+					}
+					args = append(args, "--allow-lost-signatures")
+				}
+				succeed(t, args...)
 				for _, args := range [][]string{{"verify", copied}, {"pull", copied, t.TempDir()}} {
 					out, err := shoal(t, append(args, policy)...).CombinedOutput()
 					if (err != nil) != (form == "stranger") {

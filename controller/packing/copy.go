@@ -243,6 +243,8 @@ func (p *Packer) copyImage(ctx context.Context, cfg publish.CopyConfig, report f
 	progress := newLayerProgress(report, p.Log)
 	cfg.Progress, cfg.Finished, cfg.Warn, cfg.Log = progress.update, progress.finish, progress.warn, p.Log
 	cfg.Uploads, cfg.InTurns = p.Uploads, true
+	// The original stays, and CopySignatures tries again. A failure here would make the image count as lost.
+	cfg.AllowLostSignatures = true
 	if cfg.From != cfg.To {
 		tables := tableWriter{to: cfg.To, from: cfg.From, progress: progress}
 		tables.describe = func(ctx context.Context) ([]model.Layer, error) { return layersOf(ctx, cfg.From, cfg.Tag) }

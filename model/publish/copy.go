@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,8 +36,10 @@ type CopyConfig struct {
 	// Verbatim copies the image exactly as it is. If a part of it is missing, Copy returns an error
 	// instead of restoring it.
 	Verbatim bool
-	// AllSignatures is for an original that is deleted afterwards. Copy then relies on no list of tags,
-	// and fails instead of warning if the copy may lack a signature or another referrer.
+	// AllowLostSignatures turns ErrLostSignatures into a warning.
+	AllowLostSignatures bool
+	// AllSignatures is for an original that is deleted afterwards. Copy then does not believe a list of
+	// tags that lacks a tag which it may not read.
 	AllSignatures bool
 	// Expect is the digest that the copy must have, or "". Any other one is a *DigestError.
 	Expect digest.Digest
@@ -108,8 +111,6 @@ type copier struct {
 	onProgress func(Progress)
 	onFinished func(ocispec.Descriptor)
 	state      *stateFolder
-	// allSignatures is that of CopyConfig.
-	allSignatures bool
 
 	blobs   []ocispec.Descriptor
 	size    int64   // of all blobs, in bytes
@@ -122,9 +123,9 @@ type copier struct {
 // metadata that another tool has lost. It sends only what To lacks.
 //
 // The digest of each blob is checked before the blob exists in To. If Copy is interrupted, the next
-// call resumes it. The error is a *registry.Error, which names the registry that failed, or says
-// what is wrong with the image. registry.Unavailable tells whether it makes sense to try again.
-// After an error, ToTag is unchanged, or names the complete copy.
+// call resumes it. The error is a *registry.Error, which names the registry that failed,
+// ErrLostSignatures, or says what is wrong with the image. registry.Unavailable tells whether it makes sense
+// to try again. After an error, ToTag is unchanged, or names the complete copy.
 func Copy(ctx context.Context, cfg CopyConfig) (*CopyResult, error) {
 	if cfg.From == nil || cfg.To == nil || cfg.Tag == "" {
 		return nil, errors.New("copy: from, to and tag are needed")
@@ -151,7 +152,6 @@ func newCopier(cfg CopyConfig) (c *copier, err error) {
 	c = &copier{
 		from: cfg.From, to: cfg.To, opener: newCopyOpener(cfg.From), wait: cfg.Wait,
 		mountFrom: mountCandidates(cfg), log: cfg.Log, onProgress: cfg.Progress, onFinished: cfg.Finished,
-		allSignatures: cfg.AllSignatures,
 	}
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
@@ -241,7 +241,10 @@ func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Des
 			asking.Wait()
 			hasModelPack := graph.modelPack.Raw != nil
 			asking.Go(func() { tags = c.dest.lookUpTags(ctx, cfg.ToTag, hasModelPack) })
-			manifests, err = c.pushManifests(ctx, graph, absent, cfg.ToTag)
+			manifests, err = c.pushManifests(ctx, graph, absent, cfg.ToTag, cfg.mayLoseSignatures)
+			if err == nil {
+				err = c.checkListed(ctx, cfg, graph)
+			}
 			clear(absent) // for another round
 			if asking.Wait(); err == nil {
 				result.ModelPack, err = c.dest.writeTags(ctx, graph.root, graph.modelPack, tags)
@@ -256,7 +259,34 @@ func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Des
 	return result, nil
 }
 
-const mayLackSignatures = "the copy may lack signatures or attestations of the image: "
+// ErrLostSignatures means that signatures or other referrers cannot be read, cannot be written, or would
+// not count for the copy.
+var ErrLostSignatures = errors.New("the copy may lack signatures or attestations of the image")
+
+// mayLoseSignatures returns ErrLostSignatures with its cause, or only warns if cfg allows that. cause may be nil.
+func (cfg CopyConfig) mayLoseSignatures(cause error) error {
+	if cause == nil {
+		return nil
+	}
+	err := fmt.Errorf("%w: %w", ErrLostSignatures, cause)
+	if !cfg.AllowLostSignatures {
+		return err
+	}
+	warnOrLog(cfg.Warn, cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)))(err.Error())
+	return nil
+}
+
+// staysInRepository reports whether the copy is only another tag, which has the signatures of the original.
+func (cfg CopyConfig) staysInRepository() bool {
+	return cfg.To != nil && cfg.From.Name() == cfg.To.Name()
+}
+
+// newReader returns a reader of From that looks for signatures as thoroughly as cfg asks.
+func (c *copier) newReader(cfg CopyConfig) *graphReader {
+	reader := newGraphReader(c.from, c.log)
+	reader.allSignatures, reader.looksUpAllTags = cfg.AllSignatures, !cfg.AllowLostSignatures
+	return reader
+}
 
 // readImage returns what belongs to the image root, and the result of its copy without the counts of bytes.
 func (c *copier) readImage(ctx context.Context, cfg CopyConfig, root ocispec.Descriptor) (*imageGraph, *CopyResult, error) {
@@ -264,17 +294,14 @@ func (c *copier) readImage(ctx context.Context, cfg CopyConfig, root ocispec.Des
 	if isDigest(name) {
 		name = cfg.ToTag // the tag of the ModelPack manifest is derived from the tag of the image
 	}
-	reader := newGraphReader(c.from, c.log)
-	reader.allSignatures = cfg.AllSignatures
-	graph, err := reader.readGraph(ctx, root, cfg.Tag, name+model.ModelPackSuffix)
+	graph, err := c.newReader(cfg).readGraph(ctx, root, cfg.Tag, name+model.ModelPackSuffix)
 	if err != nil {
 		return nil, nil, err
 	}
-	if graph.unread != nil && cfg.AllSignatures {
-		return nil, nil, fmt.Errorf("%s%w", mayLackSignatures, graph.unread)
-	}
-	if graph.unread != nil && cfg.From != cfg.To {
-		warnOrLog(cfg.Warn, c.log)(mayLackSignatures + graph.unread.Error())
+	if !cfg.staysInRepository() {
+		if err := cfg.mayLoseSignatures(graph.unread); err != nil {
+			return nil, nil, err
+		}
 	}
 	return graph, &CopyResult{
 		Root: graph.root.Desc, ModelPack: graph.modelPack.Desc,

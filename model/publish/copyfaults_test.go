@@ -291,7 +291,12 @@ func TestCopyBoundsTheGraph(t *testing.T) {
 			east, west := newServer(t, nil), newServer(t, nil)
 			from, to := east.open("graph/image"), west.open("graph/image")
 			root := tc.push(t, from)
-			result, err := publish.Copy(wait.Context(t), publish.CopyConfig{From: from, To: to, Tag: root.Digest.String(), ToTag: "v1"})
+			cfg := publish.CopyConfig{From: from, To: to, Tag: root.Digest.String(), ToTag: "v1"}
+			if strings.HasPrefix(name, "listed and not there") {
+				checkLosesSignatures(t, cfg)
+				cfg.AllowLostSignatures = true
+			}
+			result, err := publish.Copy(wait.Context(t), cfg)
 			if tc.want == "" {
 				if err != nil || result.Manifests != tc.n {
 					t.Errorf("%+v, %v", result, err)

@@ -17,6 +17,7 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/errdef"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
@@ -78,6 +79,7 @@ type graphReader struct {
 
 	skipsReferrers bool // they are not wanted, or each further list of them would cost all retries
 	allSignatures  bool // see CopyConfig
+	looksUpAllTags bool // for the signatures of each manifest, and not only for those of the root
 }
 
 func newGraphReader(from *registry.Repository, log *slog.Logger) *graphReader {
@@ -104,6 +106,21 @@ func (g *graphReader) readGraph(
 	return &g.graph, nil
 }
 
+// readAttached reads only what refers to an index or manifest, or to the manifests that it lists.
+func (g *graphReader) readAttached(ctx context.Context, root model.Document) (*imageGraph, error) {
+	subjects, err := successors(ctx, root)
+	if err != nil {
+		return nil, err
+	}
+	for _, desc := range append(subjects, root.Desc) {
+		if registry.IsManifest(desc.MediaType) {
+			g.manifests[desc.Digest] = true
+			err = cmp.Or(err, g.addReferrers(ctx, desc, 1))
+		}
+	}
+	return &g.graph, cmp.Or(err, g.addSignatures(ctx))
+}
+
 // addSignatures adds the signatures that cosign has pushed under tags such as sha256-DIGEST.sig,
 // and its attestations and SBOMs (.att, .sbom). Newer versions of cosign use referrers instead
 // (cosign, specs/SIGNATURE_SPEC.md).
@@ -118,28 +135,33 @@ func (g *graphReader) addSignatures(ctx context.Context) error {
 	// A list can also be cut off or out of date, so the tags of the image itself are always looked up.
 	tags, distrustsList := slices.Clone(listed), len(listed) == 0 || g.allSignatures
 	for d := range g.manifests {
-		if distrustsList || d == g.graph.root.Desc.Digest {
+		if distrustsList || g.looksUpAllTags || d == g.graph.root.Desc.Digest {
 			tags = append(tags, sigformat.Tag(d), sigformat.ListTag(d)+".att", sigformat.ListTag(d)+".sbom")
 		}
 	}
 	slices.Sort(tags)
-	for _, tag := range slices.Compact(tags) {
+	tags = slices.DeleteFunc(slices.Compact(tags), func(tag string) bool {
 		signed, _, ok := strings.Cut(tag, ".")
-		if !ok || len(tag) > maxTag || !g.manifests[digest.Digest(strings.Replace(signed, "-", ":", 1))] {
-			continue
+		return !ok || len(tag) > maxTag || !g.manifests[digest.Digest(strings.Replace(signed, "-", ":", 1))]
+	})
+	descs, refusals := make([]ocispec.Descriptor, len(tags)), make([]error, len(tags))
+	if err := concurrent.Times(ctx, len(tags), parallelManifests, func(ctx context.Context, i int) (err error) {
+		if descs[i], err = g.from.Resolve(ctx, tags[i]); registry.MayLackTag(err) {
+			refusals[i], err = err, nil
 		}
-		desc, err := g.from.Resolve(ctx, tag)
-		if registry.MayLackTag(err) {
+		return err
+	}); err != nil {
+		return err
+	}
+	for i, tag := range tags {
+		if err := refusals[i]; err != nil {
 			mayBeHidden := distrustsList && !errors.Is(err, errdef.ErrNotFound)
 			if mayBeHidden || slices.Contains(listed, tag) {
 				g.graph.unread = cmp.Or(g.graph.unread, err)
 			}
 			continue
 		}
-		if err != nil {
-			return err
-		}
-		signature, err := g.readManifest(ctx, desc)
+		signature, err := g.readManifest(ctx, descs[i])
 		if err == nil {
 			err = g.addManifest(ctx, signature, 1)
 		}
@@ -276,7 +298,7 @@ func (g *graphReader) readReferrer(
 	ctx context.Context, desc, r ocispec.Descriptor, maxBytes int,
 ) (model.Document, bool, error) {
 	if !registry.IsManifest(r.MediaType) {
-		g.log.Info("a referrer is not a manifest and is not copied", "digest", r.Digest, "type", r.MediaType)
+		g.graph.unread = cmp.Or(g.graph.unread, fmt.Errorf("the referrer %.100q has the unknown type %.100q", r.Digest, r.MediaType))
 		return model.Document{}, false, nil
 	}
 	m, err := g.from.GetReferrer(ctx, r, maxBytes)

@@ -19,8 +19,8 @@ import (
 )
 
 // CopyToLayout copies an image unchanged into an OCI layout, with everything that Copy copies. Of cfg, it uses From, Tag,
-// ToTag, Parallel, Progress, Warn and Log. If it is interrupted, the next call keeps the blobs that were complete. After an
-// error, the layout names the same images as before.
+// ToTag, AllowLostSignatures, Parallel, Progress, Warn and Log. If it is interrupted, the next call keeps the blobs that were
+// complete. After an error, the layout names the same images as before.
 func CopyToLayout(ctx context.Context, cfg CopyConfig, to ocilayout.Location) (*CopyResult, error) {
 	if cfg.From == nil || cfg.Tag == "" {
 		return nil, errors.New("copy: from and tag are needed")

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 
@@ -12,6 +13,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
+	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 )
@@ -34,8 +36,10 @@ func (c *copier) findAbsent(ctx context.Context, manifests []model.Document) []b
 // pushManifests pushes each manifest after those that it refers to, and tags the signatures. If To
 // refuses the ModelPack manifest, it clears graph.modelPack. absent is an earlier result of findAbsent:
 // a needless push does no harm, but a manifest that To had may have expired since. tag is "" if
-// only signatures are copied.
-func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []bool, tag string) (t tally, err error) {
+// only signatures are copied. refused gets the refusal of a signature, and returns nil to go on without it.
+func (c *copier) pushManifests(
+	ctx context.Context, graph *imageGraph, absent []bool, tag string, refused func(error) error,
+) (t tally, err error) {
 	all, modelPack := graph.manifests, graph.modelPack.Desc.Digest
 	there, tallies := make([]bool, len(all)), make([]tally, len(all))
 	if err := concurrent.Times(ctx, len(all), parallelManifests, func(ctx context.Context, i int) (err error) {
@@ -47,7 +51,6 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []
 		return t, err
 	}
 	listed := make(map[digest.Digest][]ocispec.Descriptor) // the referrers that To has, by subject
-	maySkipSignatures := tag != "" && !c.allSignatures
 	push := func(ctx context.Context, i int) (err error) {
 		m := all[i]
 		if there[i] && c.isListed(ctx, m, listed) {
@@ -60,9 +63,8 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []
 			tallies[i].sent = m.Desc.Size
 		case m.Desc.Digest == modelPack && c.dest.doWithoutModelPack(err, tag):
 			graph.modelPack, err = model.Document{}, nil
-		case maySkipSignatures && m.Desc.Digest != graph.root.Desc.Digest && refusesReferrer(err, m):
-			c.dest.warn(mayLackSignatures + err.Error())
-			return nil
+		case m.Desc.Digest != graph.root.Desc.Digest && refusesReferrer(err, m):
+			return refused(err)
 		}
 		return err
 	}
@@ -76,13 +78,45 @@ func (c *copier) pushManifests(ctx context.Context, graph *imageGraph, absent []
 	}
 	for name, signature := range graph.signatures {
 		err := c.tagSignature(ctx, name, signature)
-		if maySkipSignatures && errors.Is(err, errUnreadTag) {
-			c.dest.warn(mayLackSignatures + err.Error())
-		} else if err != nil {
+		if errors.Is(err, errUnreadTag) {
+			err = refused(err)
+		}
+		if err != nil {
 			return t, err
 		}
 	}
 	return t, nil
+}
+
+// checkListed returns ErrLostSignatures if To has taken a referrer, but does not list it. Nobody would find it.
+func (c *copier) checkListed(ctx context.Context, cfg CopyConfig, graph *imageGraph) error {
+	if cfg.AllowLostSignatures || cfg.staysInRepository() {
+		return nil
+	}
+	bySubject := map[digest.Digest][]ocispec.Descriptor{}
+	for _, m := range graph.manifests {
+		if subject, _ := subjectOf(m); subject.Digest != "" && m.Desc.Digest != graph.root.Desc.Digest {
+			bySubject[subject.Digest] = append(bySubject[subject.Digest], m.Desc)
+		}
+	}
+	for subject, referrers := range bySubject {
+		listed, err := c.awaitReferrers(ctx, subject, referrers)
+		if err == nil && !listed {
+			err = fmt.Errorf("%s has taken the referrers of %s, but does not list them all", c.to.Name(), subject)
+		}
+		if err != nil {
+			return cfg.mayLoseSignatures(err)
+		}
+	}
+	return nil
+}
+
+// awaitReferrers reports whether To lists referrers that were just pushed.
+func (c *copier) awaitReferrers(ctx context.Context, subject digest.Digest, referrers []ocispec.Descriptor) (bool, error) {
+	return c.to.AwaitListed(ctx, func() (bool, error) {
+		theirs, err := c.to.ListReferrers(ctx, ocispec.Descriptor{Digest: subject}, maxGraph)
+		return len(sigformat.Missing(theirs, referrers)) == 0, err
+	})
 }
 
 // refusesReferrer reports whether m is a referrer, and err says that a registry does not take or list it.

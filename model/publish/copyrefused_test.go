@@ -11,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
 
@@ -33,6 +34,9 @@ func TestUnreadSignaturesStay(t *testing.T) {
 
 		signByTag(t, to, image, "theirs")
 		readable.Store(false)
+		cfg.ToTag = "v2"
+		checkLosesSignatures(t, cfg)
+		cfg.AllowLostSignatures = true
 		mustCopy(t, cfg)
 		_, err := publish.CopySignatures(wait.Context(t), from, to, image.Digest)
 		if err == nil || !strings.Contains(said, "may lack signatures") {
@@ -54,6 +58,15 @@ func TestCopyWithShortTagList(t *testing.T) {
 		}
 		return lists
 	})
+	resolved, err := model.Resolve(wait.Context(t), from, "v1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	platform := resolved.Manifest
+	signByTag(t, from, platform, "a")
+	mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1"})
+	checkSigners(t, to, platform, "a")
+
 	m := ociManifest(pushBlob(t, from, ocispec.MediaTypeImageConfig, []byte("{}")), nil)
 	for _, suffix := range []string{".att", ".sbom"} {
 		tag := sigformat.ListTag(image.Digest) + suffix

@@ -203,7 +203,7 @@ func (s *lateSignatures) sendGraph(ctx context.Context, graph *imageGraph) error
 			return s.blobs[i : i+1], s.copyBlob(ctx, i)
 		},
 		finish: func(ctx context.Context) error {
-			_, err := s.pushManifests(ctx, graph, make([]bool, len(graph.manifests)), "")
+			_, err := s.pushManifests(ctx, graph, make([]bool, len(graph.manifests)), "", func(err error) error { return err })
 			return err
 		},
 	})
@@ -220,10 +220,7 @@ func (s *lateSignatures) checkArrived(ctx context.Context) error {
 	tagged, err := s.readTagged(ctx, s.to)
 	arrived := err == nil && len(sigformat.Missing(tagged.layers, s.layers)) == 0
 	if arrived && len(s.referrers) > 0 {
-		arrived, err = s.to.AwaitListed(ctx, func() (bool, error) {
-			theirs, err := s.to.ListReferrers(ctx, s.subject, maxGraph)
-			return len(sigformat.Missing(theirs, s.referrers)) == 0, err
-		})
+		arrived, err = s.awaitReferrers(ctx, s.subject.Digest, s.referrers)
 	}
 	if err == nil && !arrived {
 		return errors.New("the registry has taken them, but does not list them all: " +

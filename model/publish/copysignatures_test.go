@@ -2,6 +2,7 @@ package publish_test
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"path/filepath"
@@ -313,7 +314,12 @@ func TestCopySaysWhatItMayLack(t *testing.T) {
 				return matches
 			})
 			var said string
-			mustCopy(t, publish.CopyConfig{From: east.open("models/m"), To: to, Tag: "v1", Warn: func(s string) { said += s }})
+			cfg := publish.CopyConfig{From: east.open("models/m"), To: to, Tag: "v1", ToTag: "v2", Warn: func(s string) { said += s }}
+			if tc.signers != "a bundle" {
+				checkLosesSignatures(t, cfg)
+				cfg.AllowLostSignatures = true
+			}
+			mustCopy(t, cfg)
 			odd.setFault(nil)
 			checkSigners(t, to, image, tc.signers)
 			if strings.Contains(said, "may lack signatures") != (tc.signers != "a bundle") {
@@ -321,6 +327,37 @@ func TestCopySaysWhatItMayLack(t *testing.T) {
 			}
 		})
 	}
+}
+
+// checkLosesSignatures expects a copy to fail before it writes its tag.
+func checkLosesSignatures(t *testing.T, cfg publish.CopyConfig) {
+	t.Helper()
+	if _, err := publish.Copy(wait.Context(t), cfg); !errors.Is(err, publish.ErrLostSignatures) {
+		t.Errorf("the copy ends with %v", err)
+	}
+	if _, err := cfg.To.Resolve(wait.Context(t), cfg.ToTag); err == nil {
+		t.Errorf("the tag %s is written", cfg.ToTag)
+	}
+}
+
+// TestTargetForgetsReferrer: a registry accepts the list of referrers, and does not keep it.
+func TestTargetForgetsReferrer(t *testing.T) {
+	t.Parallel()
+	west := newRegistry(t)
+	from, to, image := copiedModel(t, newRegistry(t), west)
+	attach(t, from, image, "bundle")
+	west.setFault(func(w http.ResponseWriter, r *http.Request) bool {
+		switch {
+		case strings.Contains(r.URL.Path, "/referrers/"):
+			w.WriteHeader(http.StatusNotFound)
+		case r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, sigformat.ListTag(image.Digest)):
+			w.WriteHeader(http.StatusCreated)
+		default:
+			return false
+		}
+		return true
+	})
+	checkLosesSignatures(t, publish.CopyConfig{From: from, To: west.open(to.Reference.Repository), Tag: "v1", ToTag: "v2"})
 }
 
 func TestCopyKeepsAttestations(t *testing.T) {

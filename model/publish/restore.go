@@ -1,6 +1,7 @@
 package publish
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -56,6 +57,7 @@ func (c *copier) restoreImage(ctx context.Context, cfg CopyConfig, root ocispec.
 	}
 	c.planBlobs(blobs)
 	layers, result := make([]model.Layer, len(blobs)), &CopyResult{Restored: lost}
+	var attached *imageGraph
 	err = c.dest.writeImage(ctx, imageParts{
 		tag: cfg.ToTag, count: len(blobs), missingBytes: c.missingBytes,
 		send: func(ctx context.Context, i int) (_ []ocispec.Descriptor, err error) {
@@ -65,7 +67,10 @@ func (c *copier) restoreImage(ctx context.Context, cfg CopyConfig, root ocispec.
 			}
 			return blobsOf(layers[i]), nil
 		},
-		finish: func(ctx context.Context) error { return c.finishRestored(ctx, cfg, layers, result) },
+		finish: func(ctx context.Context) (err error) {
+			attached, err = c.finishRestored(ctx, cfg, root, layers, result)
+			return err
+		},
 	})
 	if err != nil {
 		return nil, err
@@ -74,21 +79,60 @@ func (c *copier) restoreImage(ctx context.Context, cfg CopyConfig, root ocispec.
 		c.dest.warn("the copy has a new digest, so signatures of the original do not count for it")
 	}
 	c.countBytes(result, tally{sent: c.dest.written.Load()})
-	return result, nil
+	if len(attached.manifests) == 0 {
+		return result, nil
+	}
+	c.onProgress, c.onFinished = nil, nil // they know only the layers
+	signatures := lateSignatures{copier: c, subject: result.Root}
+	if err := signatures.sendGraph(ctx, attached); err != nil {
+		return result, cfg.mayLoseSignatures(err)
+	}
+	return result, c.checkListed(ctx, cfg, attached)
 }
 
-// finishRestored makes an image of the layers, which the target has, and describes it in result.
-func (c *copier) finishRestored(ctx context.Context, cfg CopyConfig, layers []model.Layer, result *CopyResult) error {
+// readAttached returns the signatures and other referrers that From has for a restored image. If its
+// digest is not that of the original, those of the original are lost.
+func (c *copier) readAttached(ctx context.Context, cfg CopyConfig, original ocispec.Descriptor, restored model.Document) (*imageGraph, error) {
+	attached, err := c.newReader(cfg).readAttached(ctx, restored)
+	if err != nil {
+		return nil, err
+	}
+	if original.Digest == restored.Desc.Digest {
+		return attached, cfg.mayLoseSignatures(attached.unread)
+	}
+	reader := c.newReader(cfg)
+	root, err := reader.readManifest(ctx, original)
+	if err != nil {
+		return nil, err
+	}
+	lost, err := reader.readAttached(ctx, root)
+	if err != nil {
+		return nil, err
+	}
+	if len(lost.manifests) > 0 {
+		lost.unread = errors.New("the model's metadata is restored, so the copy has a new digest and needs a new signature")
+	}
+	return attached, cfg.mayLoseSignatures(cmp.Or(lost.unread, attached.unread))
+}
+
+// finishRestored makes an image of the layers, which the target has, and describes it in result. It returns what
+// is still to be attached to it.
+func (c *copier) finishRestored(
+	ctx context.Context, cfg CopyConfig, original ocispec.Descriptor, layers []model.Layer, result *CopyResult,
+) (attached *imageGraph, err error) {
 	docs, err := model.DescribeImage(layers)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := c.checkContent(ctx, cfg, docs.Index.Desc.Digest, layers); err != nil {
-		return err
+		return nil, err
+	}
+	if attached, err = c.readAttached(ctx, cfg, original, docs.Index); err != nil {
+		return nil, err
 	}
 	result.Root, result.Manifests, result.Blobs = docs.Index.Desc, len(docs.Manifests)+2, 2*len(layers)+len(docs.Configs)+1
 	result.ModelPack, err = c.dest.pushDocuments(ctx, docs, layers, cfg.ToTag)
-	return err
+	return attached, err
 }
 
 // readDiffIDs returns the digests of an image's layers before compression.

@@ -121,10 +121,30 @@ func TestCopyRestoresHashLayers(t *testing.T) {
 	if err := from.Blobs().Delete(wait.Context(t), packed.Image.Layers[0].HashesDescriptor()); err != nil {
 		t.Fatal(err)
 	}
+	attach(t, from, packed.Image.Index, "bundle")
+	signByTag(t, from, packed.Image.Index, "a")
 	if result := mustCopy(t, publish.CopyConfig{From: from, To: to, Tag: "v1"}); result.Restored == nil {
 		t.Error("the copy lacks a hash layer too")
 	}
 	checkPulled(t, to, "v1", tree)
+	checkSigners(t, to, packed.Image.Index, "a bundle")
+}
+
+// TestRestoringVoidsSignatures: somebody has signed an image after another tool had changed it.
+func TestRestoringVoidsSignatures(t *testing.T) {
+	t.Parallel()
+	reg := newServer(t, nil)
+	from, spoiled := reg.open("models/good"), reg.open("models/spoiled")
+	spoilers["one platform"].copy(t, from, spoiled, packTree(t, from, "v1", usualTree()).Image)
+	signed, err := spoiled.Resolve(wait.Context(t), "v1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	signByTag(t, spoiled, signed, "a")
+	cfg := publish.CopyConfig{From: spoiled, To: reg.open("models/copy"), Tag: "v1", ToTag: "v2"}
+	checkLosesSignatures(t, cfg)
+	cfg.AllowLostSignatures = true
+	mustCopy(t, cfg)
 }
 
 // TestCopyOfChangedImages checks that images whose content was changed after they were packed are

@@ -22,6 +22,7 @@ func copyCommand() *cobra.Command {
 		parallel int
 		sending  publish.UploadConfig
 		asJSON   bool
+		unsigned bool
 	)
 	cmd := &cobra.Command{
 		Use:   "copy SRC DST",
@@ -30,8 +31,8 @@ func copyCommand() *cobra.Command {
 of SRC.
 
 The command copies the complete image: every platform, Shoal's metadata, the ModelPack manifest, and what others have attached
-to the image, such as signatures. It also copies images that Shoal did not pack. To pack the files of an artifact that
-Kubernetes cannot mount, use "shoal push oci://SRC DST" instead.
+to the image, such as signatures. It fails if it cannot read or write these. It also copies images that Shoal did not pack. To
+pack the files of an artifact that Kubernetes cannot mount, use "shoal push oci://SRC DST" instead.
 
 For a network that no registry reaches, SRC and DST can be an OCI layout: oci:FOLDER[:TAG] or oci-archive:FILE[:TAG]. The
 digest stays the same. A folder can hold several images. If SRC has only one, it needs no tag.
@@ -59,7 +60,7 @@ Credentials are those of "docker login" for each of the registries.`,
 			defer closeSource()
 			cfg := publish.CopyConfig{
 				From: src, Tag: src.Reference.Reference, StateDir: state, Parallel: parallel, Uploads: publish.NewUploads(sending),
-				Progress: t.progress, Log: t.log,
+				AllowLostSignatures: unsigned, Progress: t.progress, Log: t.log,
 			}
 			switch layout, err := ocilayout.Parse(args[1]); {
 			case err != nil:
@@ -79,11 +80,16 @@ Credentials are those of "docker login" for each of the registries.`,
 	}
 	from.register(cmd, "from-", "the registry of SRC")
 	to.register(cmd, "to-", "the registry of DST")
+	registerLostSignatures(cmd, &unsigned)
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object on the last line of stdout")
 	cmd.Flags().StringVar(&state, "state", defaultState(), "folder for the state of unfinished copies")
 	cmd.Flags().IntVar(&parallel, "parallel", 0, "number of blobs that are copied in parallel (0: four, and up to --max-uploads if that is faster)")
 	uploads.RegisterFlags(cmd.Flags(), &sending)
 	return cmd
+}
+
+func registerLostSignatures(cmd *cobra.Command, allowed *bool) {
+	cmd.Flags().BoolVar(allowed, "allow-lost-signatures", false, "copy an image even if the copy may lack its signatures or attestations")
 }
 
 // openSource is like openImage, but reference may also name an OCI layout. The caller calls end.
@@ -108,7 +114,7 @@ func copyToLayout(cmd *cobra.Command, cfg publish.CopyConfig, to ocilayout.Locat
 	res, err := publish.CopyToLayout(cmd.Context(), cfg, to)
 	end()
 	if err != nil {
-		return err
+		return withFlagAdvice(err, "copy")
 	}
 	return printCopy(cmd, to.String()+":"+cfg.ToTag, res, asJSON)
 }
@@ -118,7 +124,7 @@ func copyImage(cmd *cobra.Command, cfg publish.CopyConfig, end func(), asJSON bo
 	res, err := publish.Copy(cmd.Context(), cfg)
 	end()
 	if err != nil {
-		return err
+		return withFlagAdvice(err, "copy")
 	}
 	return printCopy(cmd, cfg.To.Name()+":"+cfg.ToTag, res, asJSON)
 }

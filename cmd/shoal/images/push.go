@@ -79,7 +79,7 @@ func pushCommand() *cobra.Command {
 				return copyImage(cmd, publish.CopyConfig{
 					From: src.image, To: repo, Tag: src.image.Reference.Reference, ToTag: repo.Reference.Reference,
 					StateDir: state, Parallel: parallel, Uploads: publish.NewUploads(sending),
-					Progress: t.progress, Log: t.log,
+					AllowLostSignatures: from.allowLostSignatures, Progress: t.progress, Log: t.log,
 				}, end, asJSON)
 			}
 			files, err := src.files.List(cmd.Context())
@@ -115,10 +115,13 @@ func pushCommand() *cobra.Command {
 	return cmd
 }
 
-// withFlagAdvice adds to a refusal of a source which flags end it.
+// withFlagAdvice adds to a refusal which flags end it.
 func withFlagAdvice(err error, verb string) error {
 	if _, ok := errors.AsType[*publish.IncompleteError](err); ok {
 		return fmt.Errorf("%w\nto %s it nevertheless, add --allow-incomplete", err, verb)
+	}
+	if errors.Is(err, publish.ErrLostSignatures) {
+		return fmt.Errorf("%w\nto %s it nevertheless, add --allow-lost-signatures", err, verb)
 	}
 	if errors.Is(err, publish.ErrAmbiguous) {
 		return fmt.Errorf("%w\nin a command, these options are --exclude and --include", err)

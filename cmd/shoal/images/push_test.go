@@ -2,6 +2,10 @@ package images
 
 import (
 	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -137,4 +141,25 @@ func TestRepeatedByNewerRules(t *testing.T) {
 		t.Error("the rules 2 give another digest")
 	}
 	push(false, "--packing-rules: the packing rules 99 are unknown", "--packing-rules=99")
+}
+
+// TestCopyOfUnreadableSignatures: a proxy hides the tags of the signatures.
+func TestCopyOfUnreadableSignatures(t *testing.T) {
+	r := newSigningRig(t)
+	r.key.SignLegacy(t, r.repo, r.push("weights", nil).Digest())
+	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: r.server.Addr().String()})
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		if strings.HasSuffix(req.URL.Path, ".sig") {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		forward.ServeHTTP(w, req)
+	}))
+	defer proxy.Close()
+	from, to := proxy.Listener.Addr().String()+"/model:v1", r.server.Addr().String()+"/copy:v1"
+	for _, args := range [][]string{{"copy", from, to}, {"copy", from, "oci:" + t.TempDir()}, {"push", "oci://" + from, to}} {
+		args = append(args, "--state", t.TempDir())
+		r.run(false, "add --allow-lost-signatures", args...)
+		r.run(true, "warning: the copy may lack signatures", append(args, "--allow-lost-signatures")...)
+	}
 }

@@ -59,9 +59,11 @@ type sourceFlags struct {
 	endpoint, region           string
 	insecure, cname, pathStyle bool
 	files                      source.Globs
+	allowLostSignatures        bool // of an image that is copied
 }
 
 func (f *sourceFlags) register(cmd *cobra.Command) {
+	registerLostSignatures(cmd, &f.allowLostSignatures)
 	flags := cmd.Flags()
 	flags.StringVar(&f.endpoint, "oss-endpoint", "", "OSS endpoint, with HTTPS unless it begins with http:// (default: the public endpoint of the region)")
 	flags.StringVar(&f.region, "oss-region", "", "region of the OSS bucket, such as cn-hangzhou (default: that of the endpoint)")

@@ -106,9 +106,9 @@ func (u *Uploader) send(
 	if src.image != nil {
 		_, err = publish.Copy(ctx, publish.CopyConfig{
 			From: src.image, To: repo, Tag: src.image.Reference.Reference, ToTag: task.Tag, Expect: task.Expect, KeepTag: task.KeepTag,
-			StateDir: u.state, Progress: t.progress, Log: t.log,
+			AllowLostSignatures: from.allowLostSignatures, StateDir: u.state, Progress: t.progress, Log: t.log,
 		})
-		return "", err
+		return "", withFlagAdvice(err, "upload")
 	}
 	_, err = publish.Pack(ctx, publish.PackConfig{
 		Source: src.files, Target: repo, Tag: task.Tag, AllowIncomplete: u.incomplete,
