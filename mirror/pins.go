@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -87,16 +88,19 @@ type imageBlobs struct {
 	blobs map[digest.Digest]bool // nil if the mirror does not serve the image's registry
 	err   error
 	at    time.Time // zero if it was not read yet
+	// found answers the model's Lookup. It is "" unless the registry itself has just answered.
+	found digest.Digest
 }
 
 // desiredImage has the fields of a model on which its imageBlobs depend.
 type desiredImage struct {
 	owner, reference string
+	digest, lookup   string
 	login            wire.Login
 }
 
 func desiredImageOf(m wire.DesiredModel) desiredImage {
-	image := desiredImage{owner: pinOwner(m), reference: m.Reference}
+	image := desiredImage{owner: pinOwner(m), reference: m.Reference, digest: m.Digest, lookup: m.Lookup}
 	if m.Login != nil {
 		image.login = *m.Login
 	}
@@ -131,7 +135,7 @@ func (m *Mirror) readImages(ctx context.Context, models []wire.DesiredModel) []i
 	group.SetLimit(readAtOnce)
 	for _, i := range order[:min(count, len(order))] {
 		group.Go(func() error {
-			out[i].blobs, out[i].err = m.blobsOf(ctx, models[i])
+			out[i].blobs, out[i].found, out[i].err = m.blobsOf(ctx, models[i])
 			out[i].at = time.Now()
 			return nil
 		})
@@ -146,27 +150,34 @@ func (m *Mirror) readImages(ctx context.Context, models []wire.DesiredModel) []i
 }
 
 // blobsOf returns the blobs of a model's image, and of the signatures that nodes have asked for. It returns nil
-// if the mirror does not serve its registry.
-func (m *Mirror) blobsOf(ctx context.Context, model wire.DesiredModel) (map[digest.Digest]bool, error) {
+// if the mirror does not serve its registry. found is that of imageBlobs.
+func (m *Mirror) blobsOf(ctx context.Context, model wire.DesiredModel) (_ map[digest.Digest]bool, found digest.Digest, _ error) {
 	ref, err := registry.ParseReference(model.Reference)
 	if err != nil {
-		return nil, err
+		return nil, "", err
 	}
 	repo := Repository{Upstream: ref.Registry, Name: ref.Repository}.As(m.access.AccountOf(model, time.Now()))
 	if _, err := m.upstreams.Find(repo.Upstream); err != nil {
-		return nil, nil //nolint:nilerr // there is nothing to pin, and the report says so
+		return nil, "", nil //nolint:nilerr // there is nothing to pin, and the report says so
 	}
 	ctx, cancel := context.WithTimeout(ctx, readImageTime)
 	defer cancel()
-	manifest, err := m.Manifest(ctx, repo, ref.ReferenceOrDefault())
+	var since time.Time
+	if model.Lookup != "" { // the tag may have moved a second ago
+		since = time.Now()
+	}
+	manifest, isStale, err := m.manifests.ManifestSince(ctx, repo, cmp.Or(model.Digest, ref.ReferenceOrDefault()), since)
 	if err != nil {
-		return nil, err
+		return nil, "", err
+	}
+	if model.Lookup != "" && !isStale {
+		found = manifest.Digest
 	}
 	blobs := map[digest.Digest]bool{}
 	for _, d := range m.manifests.StoredSignatures(repo, manifest.Digest).Blobs {
 		blobs[d] = true
 	}
-	return blobs, m.addBlobs(ctx, repo, manifest, blobs, manifests.MaxDepth)
+	return blobs, found, m.addBlobs(ctx, repo, manifest, blobs, manifests.MaxDepth)
 }
 
 func (m *Mirror) addBlobs(ctx context.Context, repo Repository, manifest Manifest, blobs map[digest.Digest]bool, depth int) error {

@@ -29,6 +29,7 @@ type reports struct {
 	mu       sync.Mutex
 	models   []wire.ModelProgress
 	problems []wire.Problem
+	lookups  map[string]string
 	known    bool
 	changed  chan struct{} // capacity 1; see changes
 }
@@ -46,7 +47,11 @@ func (r *reports) changes() chan struct{} {
 // replace makes a new report. images[i] is the image of set.Models[i].
 func (r *reports) replace(set wire.DesiredReply, images []imageBlobs) {
 	models := make([]wire.ModelProgress, 0, len(images))
+	lookups := map[string]string{}
 	for i, desired := range set.Models {
+		if found := images[i].found; found != "" {
+			lookups[desired.Lookup] = found.String()
+		}
 		p := wire.ModelProgress{Name: desired.Name, Cluster: desired.Cluster, Reference: desired.Reference, State: stateReady, InMemoryBytes: -1}
 		switch {
 		case images[i].err != nil:
@@ -58,7 +63,7 @@ func (r *reports) replace(set wire.DesiredReply, images []imageBlobs) {
 		models = append(models, p)
 	}
 	r.mu.Lock()
-	r.models, r.known = models, true
+	r.models, r.lookups, r.known = models, lookups, true
 	r.mu.Unlock()
 	r.notify()
 }
@@ -117,6 +122,7 @@ func (m *Mirror) reportLoop(ctx context.Context) {
 		}
 		m.reports.mu.Lock()
 		report := wire.Progress{Node: name, Version: m.cfg.Version, Models: m.reports.models, Problems: m.reports.problems}
+		report.Lookups = m.reports.lookups
 		known := m.reports.known
 		m.reports.mu.Unlock()
 		if !known {

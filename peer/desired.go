@@ -162,6 +162,7 @@ func (p *Peer) updateTasks(ctx context.Context, group *errgroup.Group) {
 		wanted[d.key()] = true
 		if t := p.tasks[d.key()]; t != nil {
 			t.model.Tier, t.model.Priority = d.Tier, d.Priority // they can change while the model stays
+			t.version.want(d.Digest)
 			if t.wantImageVolume(d.ImageVolume) {
 				t.claim.ForgetCopy()
 			}

@@ -21,17 +21,23 @@ import (
 )
 
 // fetchModel resolves the model's reference, fetches the image, and keeps it available until ctx ends. It returns
-// earlier only with an error.
-func (t *task) fetchModel(ctx context.Context) error {
+// earlier only with an error. It calls stop if the desired set names another version.
+func (t *task) fetchModel(ctx context.Context, stop context.CancelCauseFunc) error {
 	repos, tag, err := t.peer.cfg.Registries.Open(t.model.Reference, t.model.login)
 	if err != nil {
 		return err
 	}
 	defer repos.Close()
+	wanted := t.version.wanted()
+	tag = cmp.Or(wanted, tag)
 	img, err := t.gate.Resolve(ctx, repos, tag)
+	if err == nil && wanted != "" && img.Digest().String() != wanted {
+		err = fmt.Errorf("no registry sends its version %s, and the node has only %s", wanted, img.Digest())
+	}
 	if err != nil {
 		return fmt.Errorf("image %s: %w", t.model.Reference, err)
 	}
+	defer t.version.hold(img.Digest().String(), stop)()
 	err = t.fetchSigned(ctx, repos, img)
 	if lost, ok := errors.AsType[*model.OrdinaryError](err); ok { // the registry has lost a hash layer
 		if img, err = access.ResolveAsOrdinary(ctx, repos, tag, lost); err == nil {
@@ -161,13 +167,13 @@ var errTagMoved = errors.New("the tag names another image now")
 
 // followTag calls stop with errTagMoved when the model's tag names a different image from the one that the node has.
 // Otherwise nodes that start before and after a tag is moved would have different files under one name. Pods that have
-// the model mounted keep their files.
+// the model mounted keep their files. A tag for which the desired set has a digest is not followed.
 func (t *task) followTag(ctx context.Context, stop context.CancelCauseFunc) {
 	if !t.gate.NeedsLookups() {
 		return
 	}
 	for retry.SleepAbout(ctx, t.peer.cfg.ResolveEvery) {
-		if t.availableAt() != "" && !t.gate.IsVouched() && t.gate.HasMoved(ctx, t.currentImage()) {
+		if t.version.wanted() == "" && t.availableAt() != "" && !t.gate.IsVouched() && t.gate.HasMoved(ctx, t.currentImage()) {
 			stop(errTagMoved)
 			return
 		}

@@ -61,6 +61,7 @@ type task struct {
 	draft       atomic.Pointer[digest.Digest]   // see draftDigest
 	isRelinking atomic.Bool
 
+	version  tagVersion
 	unwanted atomic.Bool   // the node should not have the model any more
 	retryNow chan struct{} // ends the pause after a failed attempt
 	checkNow chan struct{} // see repair.Alarm
@@ -82,6 +83,7 @@ func newTask(p *Peer, d demand) *task {
 		log: p.log.With("model", d.Name, "reference", d.Reference),
 	}
 	t.imageVolume.Want(d.ImageVolume)
+	t.version.want(d.Digest)
 	t.gate = access.NewGate(access.Config{
 		Reference: d.Reference, Login: d.login,
 		Registries: &p.cfg.Registries, Neighbours: vouch.Neighbours(p.cfg.Neighbours),
@@ -142,7 +144,7 @@ func (t *task) attempt(ctx context.Context) error {
 	defer end()
 	var following sync.WaitGroup
 	following.Go(func() { t.followTag(trying, stop) })
-	err := t.fetchModel(trying)
+	err := t.fetchModel(trying, stop)
 	stop(nil)
 	following.Wait()
 	switch cause := context.Cause(trying); {

@@ -7,6 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/tracker/internal/delta"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -42,6 +45,8 @@ type desiredSet struct {
 	unfinished *desiredSet             // has wire.Desired.Unfinished as its models; nil in that set itself
 	renewed    time.Time               // when the controller last called
 
+	sent *delta.Set // what the controller has sent, as long as a model has a Lookup (lookups.go)
+
 	excess     []wire.DesiredModel // the models beyond Config.MaxModels
 	imagesHash delta.Hash
 	// These return each model as nodes and mirrors see it. It is made once, if anybody asks.
@@ -74,6 +79,9 @@ func newDesiredSet(cluster string, msg delta.Set, limit int, old *desiredSet) (*
 			return nil, err
 		}
 		d.excess = append(d.excess, m.DesiredModel)
+	}
+	if slices.ContainsFunc(models, func(m delta.Model) bool { return m.Lookup != "" }) {
+		d.sent = &msg
 	}
 	d.registries, d.podImages = sortedSet(msg.Registries), map[string][]string{}
 	for _, pods := range msg.PodImages {
@@ -192,13 +200,16 @@ func checkModel(m *wire.DesiredModel) error {
 	if err := checkText("a model's reference", m.Reference, maxReference); err != nil {
 		return err
 	}
+	if m.Digest != "" && digests.Check(digest.Digest(m.Digest)) != nil {
+		return refuse(http.StatusBadRequest, "model %q has the digest %.100q: want sha256: and 64 digits", m.Name, m.Digest)
+	}
 	if m.NodeCount < 0 {
 		return refuse(http.StatusBadRequest, "model %q has nodeCount %d: it must not be negative", m.Name, m.NodeCount)
 	}
 	if needsChoice(m) && m.AllNodes {
 		return refuse(http.StatusBadRequest, "model %q has allNodes together with nodeCount or paused: list the nodes instead of allNodes", m.Name)
 	}
-	return cmp.Or(checkNames("a node's name", m.Requested), checkImages(m.Images))
+	return cmp.Or(checkText("lookup", m.Lookup, maxLabel), checkNames("a node's name", m.Requested), checkImages(m.Images))
 }
 
 // needsChoice reports whether the tracker chooses the nodes that preload a model.

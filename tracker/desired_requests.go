@@ -47,12 +47,9 @@ func (s *Server) patchDesired(w http.ResponseWriter, r *http.Request, who caller
 }
 
 func (s *Server) replaceDesired(w http.ResponseWriter, r *http.Request, cluster string, msg delta.Set) error {
-	set, err := newDesiredSet(cluster, msg, s.cfg.MaxModels, s.desired.get(cluster))
-	if err != nil {
-		return err
-	}
-	s.noteContact(false, "")
-	changed, err := s.desired.replace(set, s.cfg.Now())
+	s.replacing.RLock()
+	set, changed, err := s.storeDesired(cluster, msg)
+	s.replacing.RUnlock()
 	if err != nil {
 		return err
 	}
@@ -66,6 +63,16 @@ func (s *Server) replaceDesired(w http.ResponseWriter, r *http.Request, cluster 
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
+}
+
+// storeDesired replaces the set of a cluster. s.replacing is held.
+func (s *Server) storeDesired(cluster string, msg delta.Set) (set *desiredSet, changed bool, err error) {
+	if set, err = newDesiredSet(cluster, msg, s.cfg.MaxModels, s.desired.get(cluster)); err != nil {
+		return nil, false, err
+	}
+	s.noteContact(false, "")
+	changed, err = s.desired.replace(set, s.cfg.Now())
+	return set, changed, err
 }
 
 // getDesired handles GET /v1/desired?node=&revision=&wait=&epoch=&base=.

@@ -112,7 +112,12 @@ func applyProgress(old wire.Progress, msg delta.Progress) (next wire.Progress, e
 }
 
 func (s *Server) addReport(w http.ResponseWriter, msg wire.Progress, who caller) error {
-	msg.Cluster = who.id.Cluster
+	if len(msg.Lookups) > 0 && wire.IsMirror(msg.Node) {
+		if err := s.answerLookups(who, msg.Lookups); err != nil {
+			return err
+		}
+	}
+	msg.Cluster, msg.Lookups = who.id.Cluster, nil
 	if msg.Models == nil {
 		msg.Models = []wire.ModelProgress{}
 	}

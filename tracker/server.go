@@ -5,7 +5,8 @@
 //   - Nodes announce which pieces of a blob they have. The tracker answers with peers to connect to, and with
 //     the pieces that the node should fetch (swarm.go, peers.go, package lease).
 //   - The controller of each cluster writes a desired set. The tracker chooses the nodes that preload each model
-//     (preload.go), and each node long-polls the models that it should have (desired.go).
+//     (preload.go), and each node long-polls the models that it should have (desired.go). Mirrors say which
+//     images its tags name (lookups.go).
 //   - Nodes report their progress. Controllers long-poll a summary of it (progress.go, status.go). The answer to a
 //     report names a neighbour to try (ring.go), and other peers with the node's name (senders.go).
 //
@@ -150,6 +151,7 @@ type Server struct {
 	statuses   statuses
 	choosing   sync.Mutex // the first choice for hundreds of models takes a second, and is made once
 	lastChoice choiceInputs
+	replacing  sync.RWMutex // keeps answerLookups from putting back a set that was just replaced
 
 	setBases    bases[delta.Set]
 	reportBases bases[wire.Progress]

@@ -33,6 +33,9 @@ With FILE (- reads stdin), first replace the desired set. This needs a certifica
 the set in memory, so run the command again after a restart of the tracker. Until then, the nodes keep the models that they
 have. The YAML documents of FILE form one set. FILE can have up to 16 MiB.
 
+Tags are looked up once, when the set is sent, so all nodes get the same version. After a push to the same tag, send the set
+again. The command asks the registry with the credentials of "docker login". If it cannot, a mirror with --tracker does.
+
   models:
   - name: qwen3-8b
     reference: registry.example.com/models/qwen3-8b:v2
@@ -53,6 +56,7 @@ have. The YAML documents of FILE form one set. FILE can have up to 16 MiB.
 				if err != nil {
 					return err
 				}
+				lookUpTags(cmd.Context(), set.Models, cmd.ErrOrStderr())
 				if err := track.SetDesired(cmd.Context(), set); err != nil {
 					return err
 				}

@@ -37,6 +37,12 @@ type DesiredModel struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Reference is registry/repository:tag or registry/repository@digest.
 	Reference string `json:"reference"`
+	// Digest is the image that the tag in Reference stands for, even after it has moved. While it is "", each node
+	// follows the tag by itself.
+	Digest string `json:"digest,omitempty"`
+	// Lookup asks the mirrors for Digest. It is a random name for the question. The tracker takes the first answer in
+	// Progress.Lookups, and then clears Lookup.
+	Lookup string `json:"lookup,omitempty"`
 	// Nodes lists the nodes that preload the model. An empty list means none.
 	Nodes []string `json:"nodes,omitempty"`
 	// AllNodes means that every node preloads the model, including nodes that join later.

@@ -33,6 +33,8 @@ type Progress struct {
 	Disk Disk `json:"disk,omitzero"`
 	// Flows are the transfers of a mirror, at most MaxFlows.
 	Flows []MirrorFlow `json:"flows,omitempty"`
+	// Lookups are a mirror's answers: a digest for each DesiredModel.Lookup.
+	Lookups map[string]string `json:"lookups,omitempty"`
 	// Sender is the process that has sent the report.
 	Sender Sender `json:"sender,omitzero"`
 	// AgeMS is the age of the report in milliseconds. The tracker sets it in its answers.

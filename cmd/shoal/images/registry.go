@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/opencontainers/go-digest"
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/internal/cloud"
@@ -18,6 +19,7 @@ type registryFlags struct {
 	plainHTTP bool
 	tls       registry.TLSFiles
 	help      registry.Help // the names of these flags, for errors
+	retry     registry.Retry
 }
 
 // register adds the flags. A command with two registries gives each its own prefix. The parameter which names the
@@ -45,7 +47,7 @@ func (f *registryFlags) open(ctx context.Context, reference string, t *transferD
 	if err != nil {
 		return nil, f.blameFlag(err)
 	}
-	cfg := registry.Config{Help: f.help, TLS: config, PlainHTTP: f.plainHTTP}
+	cfg := registry.Config{Help: f.help, TLS: config, PlainHTTP: f.plainHTTP, Retry: f.retry}
 	if config == nil && !f.plainHTTP {
 		cfg.PlainHTTP = registry.SpeaksPlainHTTP(ctx, reference)
 	}
@@ -58,6 +60,17 @@ func (f *registryFlags) open(ctx context.Context, reference string, t *transferD
 		}
 	}
 	return registry.Open(reference, cfg)
+}
+
+// LookUpTag returns the digest that a reference names now. It asks once, with the credentials of "docker login".
+func LookUpTag(ctx context.Context, reference string) (digest.Digest, error) {
+	flags := registryFlags{retry: registry.Retry{Tries: 1}}
+	repo, err := flags.open(ctx, reference, nil)
+	if err != nil {
+		return "", err
+	}
+	defer repo.Close()
+	return repo.CurrentDigest(ctx, repo.Reference.ReferenceOrDefault(), "")
 }
 
 // blameFlag names the flag --ca in an error of its file. The other files' errors say what they are for.

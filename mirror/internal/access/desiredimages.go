@@ -70,7 +70,12 @@ func (c *Checker) SetDesiredImages(set wire.DesiredReply, now time.Time) error {
 			byCluster[model.Cluster] = map[registries.Repository][]desiredImage{}
 		}
 		repo := registries.Repository{Upstream: ref.Registry, Name: ref.Repository}
-		byCluster[model.Cluster][repo] = append(byCluster[model.Cluster][repo], desiredImage{ref.ReferenceOrDefault(), c.AccountOf(model, now)})
+		// The tag stays readable, because a node may not have heard of the digest yet.
+		for _, reference := range []string{model.Digest, ref.ReferenceOrDefault()} {
+			if reference != "" {
+				byCluster[model.Cluster][repo] = append(byCluster[model.Cluster][repo], desiredImage{reference, c.AccountOf(model, now)})
+			}
+		}
 	}
 	if c.desired.replace(byCluster, set.Partial) {
 		return c.desired.save(c.cfg.Writer)
