@@ -106,7 +106,13 @@ func (r *region) startNode(ctx context.Context, o nodeOptions) (*node, error) {
 	}
 	n := r.NewNode(fmt.Sprint("node-", len(r.Nodes)+1),
 		"--keep-free", "1MiB", "--model", tiny.name+"="+tiny.reference(r.upstream))
-	moveTo(n, o.dir)
+	if moveTo(n, o.dir); o.dir != "" { // only a node for Pods shows a model before its slow disk has it
+		kubelet := r.runPath("kubelet-" + n.Name)
+		if err := os.MkdirAll(filepath.Join(kubelet, "pods"), 0o755); err != nil {
+			return nil, err
+		}
+		n.Args = append(n.Args, "--kubelet-dir", kubelet)
+	}
 	if o.tracker != "" {
 		n.SetFlag("--tracker", r.URL(o.tracker))
 	}

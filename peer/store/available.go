@@ -56,8 +56,8 @@ func (s *Store) ModelDir(manifest digest.Digest) string {
 }
 
 // MakeAvailable makes all files of a model visible at once, by renaming their folder. It returns the folder
-// without waiting for the disk. If the model is available already, only its name and outdated links are
-// updated.
+// without waiting for the disk, except with Config.SyncFirst. If the model is available already, only its name and
+// outdated links are updated.
 //
 // All pieces of the layers must be there. Each piece was verified when it arrived. The sha256 of
 // the whole layers may still be unknown. If it turns out to be wrong, the caller makes the model
@@ -139,9 +139,9 @@ func (b *Blob) checkAvailable(ctx context.Context) error {
 	return b.syncForModel()
 }
 
-// syncForModel waits for the disk only if that has lost writes.
+// syncForModel waits for the disk only with Config.SyncFirst, or if the disk has lost writes.
 func (b *Blob) syncForModel() error {
-	if b.store.isDiskDistrusted() {
+	if b.store.cfg.SyncFirst || b.store.isDiskDistrusted() {
 		return b.Sync()
 	}
 	b.syncSoon()
@@ -189,6 +189,12 @@ func (s *Store) updateLinks(ctx context.Context, dir string, r *modelRecord, lay
 // installModelDir gives the model's folder the content of tmp. A mounted folder is repaired in place, because Pods would
 // not see a new one. The caller removes what is left of tmp.
 func (s *Store) installModelDir(tmp, dir string, r *modelRecord) error {
+	if s.cfg.SyncFirst {
+		if err := s.syncNewFolder(tmp, r.Unpacked); err != nil {
+			return err
+		}
+		r.unsynced = false
+	}
 	s.modelsLock.Lock()
 	defer s.modelsLock.Unlock()
 	if !s.isMounted(r.Digest) || !isFolder(dir) {
@@ -208,12 +214,15 @@ func (s *Store) replaceModelDir(tmp, dir string, r *modelRecord) error {
 	}
 	err := s.saveRecord(r)
 	if err == nil {
+		err = s.syncNow(filepath.Join(s.recordsDir, recordName(r.Digest)), s.recordsDir, s.cfg.Dir)
+	}
+	if err == nil {
 		err = os.Rename(tmp, dir)
 	}
 	if err != nil {
 		return errors.Join(err, s.dropRecord(r.Digest))
 	}
-	return nil
+	return s.syncNow(s.modelsDir)
 }
 
 func exists(name string) bool {

@@ -25,7 +25,8 @@
 // The name of a blob's folder includes the pieces root, because a manifest can name a wrong root for a digest. Data
 // fetched for such a manifest is never used for another image.
 //
-// Only Blob.Sync, Store.Sync, Store.Close and repairs wait for the disk. Everything else is synced in the background.
+// Only Blob.Sync, Store.Sync, Store.Close and repairs wait for the disk, and with Config.SyncFirst so does a model
+// before it becomes visible. Everything else is synced in the background.
 // After a crash or a power failure, the store trusts only pieces that were synced, in files whose
 // modification times have not changed. It hashes the others, and only those that are wrong are
 // fetched again. See recover.go.

@@ -58,7 +58,7 @@ func (s *Store) linkName(name string, d digest.Digest) error {
 		return err
 	}
 	s.syncer.add(pathJob(dir), false)
-	return nil
+	return s.syncNow(dir)
 }
 
 func (s *Store) removeNames(d digest.Digest) error {

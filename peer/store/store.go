@@ -30,6 +30,9 @@ type Config struct {
 	// SyncBytes is how many bytes are marked before a blob is synced. After a crash, the pieces that
 	// were not synced are hashed again. 0 means 128 MiB. Every blob is also synced after syncEvery.
 	SyncBytes int64
+	// SyncFirst makes a model visible only when it is on the disk. It is for programs that read the folder of models
+	// themselves: after a power failure, they may start before the store has hidden damaged files.
+	SyncFirst bool
 	// OpenFiles is the number of files that are kept open. 0 means 256.
 	OpenFiles int
 	// DigestsOnDemand computes the sha256 of a blob with a pieces root only for Blob.RequestDigest, Blob.VerifyDigest

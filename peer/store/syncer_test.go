@@ -284,3 +284,47 @@ func TestWritingIsPaced(t *testing.T) {
 		t.Errorf("the pacer was asked for %d bytes, want %d", got, b.PieceLength())
 	}
 }
+
+// TestDurableBeforeAvailable: with SyncFirst, a model has no folder and no name while anything of it is unsynced.
+func TestDurableBeforeAvailable(t *testing.T) {
+	for name, create := range map[string]func(*store.Store) func() error{
+		"a model image": func(s *store.Store) func() error {
+			l := small(t, 1)
+			fetch(t, s, l)
+			return func() error {
+				_, err := s.MakeAvailable(t.Context(), store.Model{Name: "m", Digest: manifest("m"), Layers: []model.Layer{l.Layer}})
+				return err
+			}
+		},
+		"an unpacked image": func(s *store.Store) func() error {
+			m := built(t, s, func() {})
+			m.Name, m.Digest = "m", manifest("m")
+			m.Unpack = func(_ context.Context, at string, _ func(store.Key) string) error {
+				return os.WriteFile(filepath.Join(at, "large"), raw(2<<20), 0o444)
+			}
+			return func() error {
+				_, err := s.MakeUnpackedAvailable(t.Context(), m)
+				return err
+			}
+		},
+	} {
+		s := open(t, store.Config{SyncFirst: true})
+		var syncedFolder, wasVisible atomic.Bool
+		s.ReplaceFsync(func(f *os.File) error {
+			if _, err := os.Stat(s.ModelDir(manifest("m"))); err == nil {
+				wasVisible.Store(true)
+			}
+			if filepath.Dir(f.Name()) == filepath.Join(s.Dir(), "models") {
+				syncedFolder.Store(true)
+			}
+			return nil
+		})
+		if err := create(s)(); err != nil || s.UnsyncedBytes() != 0 {
+			t.Errorf("%s: %d bytes are not synced: %v", name, s.UnsyncedBytes(), err)
+		}
+		syncStore(t, s)
+		if !syncedFolder.Load() || wasVisible.Load() {
+			t.Errorf("%s: its folder is synced: %t; it was visible during a sync: %t", name, syncedFolder.Load(), wasVisible.Load())
+		}
+	}
+}

@@ -124,6 +124,38 @@ func (s *Store) syncUnpacked(ctx context.Context, r modelRecord, pace func(int64
 	return each(func(f *os.File, _ int64) error { return s.fsync(f) })
 }
 
+// syncNow syncs names and records with Config.SyncFirst. Otherwise it leaves them to the syncer.
+func (s *Store) syncNow(paths ...string) error {
+	if !s.cfg.SyncFirst {
+		return nil
+	}
+	return syncPaths(paths...)
+}
+
+// syncNewFolder syncs a model's folder before it becomes visible. Links to layers need no sync of their files.
+func (s *Store) syncNewFolder(dir string, hasOwnFiles bool) error {
+	var paths []string
+	err := filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err == nil && (e.IsDir() || hasOwnFiles && e.Type().IsRegular()) {
+			paths = append(paths, path)
+		}
+		return err
+	})
+	if err != nil || len(paths) > syncEach {
+		return cmp.Or(err, syncTree(dir))
+	}
+	for _, path := range paths {
+		f, err := os.Open(path)
+		if err == nil {
+			err = errors.Join(s.fsync(f), f.Close())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // syncTree syncs the whole file system, which is faster than syncing thousands of small files.
 func syncTree(dir string) error {
 	f, err := os.Open(dir)

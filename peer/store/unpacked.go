@@ -28,7 +28,8 @@ type UnpackedModel struct {
 }
 
 // MakeUnpackedAvailable calls m.Unpack and makes its files visible at once, by renaming their folder. It returns the
-// folder without waiting for the disk. If the model is available and its files have not changed, it does nothing. If a
+// folder, and waits for the disk only as MakeAvailable does.
+// If the model is available and its files have not changed, it does nothing. If a
 // Pod has the model mounted, only files that have changed are replaced. Files that are not links to layers count toward
 // the quota.
 //

@@ -13,7 +13,9 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/testkit/disktest"
+	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // A loss starts a Pod with the model next, and cuts the power of a host before its disk has the model.
@@ -150,4 +152,21 @@ func (r *region) readFromMirror(m image) {
 	for _, l := range m.Layers {
 		expect("blobs", l.Digest)
 	}
+}
+
+// TestVisibleFilesSurvive: without a kubelet, programs read the folder while no peer runs.
+func TestVisibleFilesSurvive(t *testing.T) {
+	onEachFileSystem(t, func(t *testing.T, kind disktest.FileSystem) {
+		r := newRegion(t, kind)
+		n := r.withDisk(r.NewNode("plain", regiontest.NoYield))
+		r.start(n)
+		named := wire.DesiredModel{Name: "next", Reference: r.next.reference, Nodes: []string{n.Name}}
+		must(t, r.Control.SetDesired(t.Context(), wire.Desired{Models: []wire.DesiredModel{named}}))
+		wait.For(t, "the node reports the model as ready", func() bool {
+			status, err := n.Status(t.Context())
+			return err == nil && len(status.Models) == 1 && status.Models[0].State == "Ready"
+		})
+		r.cutPower(n)
+		must(t, r.next.compare(n.ModelDir("next")))
+	})
 }
