@@ -105,8 +105,8 @@ byName:
   onlineEndpoint:
     # Whether online Pods, and those that use ModelScope's library, get [a sidecar that keeps their commit when a branch moves](../../docs/online-pods.md)
     enabled: true
-    # CPU request and limit of that sidecar
-    cpu: 100m
+    # CPU request of that sidecar, and its limit if its container has one. With `100m`, such Pods start two seconds later
+    cpu: 250m
     # Memory request and limit of that sidecar, at least `64Mi`
     memory: 128Mi
   registry:

@@ -41,7 +41,7 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&p.HuggingFace, "by-name-hugging-face", "", "endpoint for their hf:// sources (default: Hugging Face itself)")
 	fl.StringVar(&p.ModelScope, "by-name-modelscope", "", "endpoint for their modelscope:// sources (default: ModelScope itself)")
 	fl.BoolVar(&p.OnlineEndpoint.Enabled, "by-name-online-endpoint", false, "add a sidecar that answers for Hugging Face and ModelScope to Pods that ask them")
-	fl.StringVar(&f.cpu, "by-name-online-cpu", "100m", "CPU request and limit of that sidecar")
+	fl.StringVar(&f.cpu, "by-name-online-cpu", "250m", "CPU request of that sidecar, and its limit if its container has one")
 	fl.StringVar(&f.memory, "by-name-online-memory", "128Mi", "memory request and limit of that sidecar")
 	fl.BoolVar(&p.OnlineEndpoint.NoSidecars, "by-name-online-no-sidecars", false, "before Kubernetes 1.29: give online Pods a warning instead of that sidecar")
 	fl.BoolVar(&p.Roles, "by-name-roles", false, "let these Pods use the cloud roles of --role-namespaces")
