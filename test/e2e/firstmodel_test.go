@@ -17,7 +17,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/test/cluster"
@@ -163,8 +162,7 @@ func TestFirstModel(t *testing.T) {
 			for _, content := range onHub.files {
 				u.expect(u.run("kubectl", "logs", "by-name"), fmt.Sprintf("%x", sha256.Sum256(content)))
 			}
-			named := modeluse.Model{Kind: modeluse.HuggingFace, Name: exampleModel, Weights: modeluse.OneCopy}
-			u.run("kubectl", "delete", "pod/by-name", "mdist/"+named.ClaimName())
+			u.run("kubectl", "delete", "pod/by-name", "mdist/"+claimOfHubModel(exampleModel))
 			u.awaitStored(0, 1<<20)
 		}},
 		{"Folder", func(_ firstUser, t *testing.T) { first(t, forFolder, inFolder) }},

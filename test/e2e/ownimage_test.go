@@ -141,7 +141,7 @@ func (u firstUser) importWithBuiltInModel(name string, env ...string) (reference
 func BenchmarkEndpointStart(b *testing.B) {
 	const rounds = 7
 	u := newEndpointUser(b, 20_000)
-	limits := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("1"), corev1.ResourceMemory: resource.MustParse("64Mi")}
+	limits := corev1.ResourceList{corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("64Mi")}
 	start := func(name, annotation string, limits corev1.ResourceList) time.Duration {
 		pod := annotated("default", name, annotation)
 		pod.Spec.Containers[0].Args, pod.Spec.Containers[0].Resources.Limits = []string{"serve"}, limits
