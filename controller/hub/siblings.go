@@ -9,8 +9,8 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
-	"github.com/shoal-project/shoal/model"
 )
 
 // Siblings are the models that the Pods of a namespace have named with one branch, and different choices of files. They
@@ -37,7 +37,8 @@ func (r packRun) recordOfSibling(ctx context.Context) (*record.Record, error) {
 			b.CreationTimestamp.Compare(a.CreationTimestamp.Time),
 		)
 	})
-	return &record.Record{Image: v1alpha1.PackedImage{Revision: commitOf(&chosen), PackingRules: int32(model.CurrentRules)}}, nil
+	rules := presentTask(r.md, registries.Location{}).Rules
+	return &record.Record{Image: v1alpha1.PackedImage{Revision: commitOf(&chosen), PackingRules: int32(rules)}}, nil
 }
 
 // commitOf returns the revision that the Pods of md have got or will get, or "".

@@ -83,6 +83,7 @@ func TestOtherHubIsRefused(t *testing.T) {
 		{"hf://a/b", "", "HF_ENDPOINT, value: 'HTTPS://HF.co:443/'", ""},
 		{"hf://a/b", "https://mirror", "HF_ENDPOINT, value: 'https://mirror/'", ""},
 		{"hf://a/b endpoint=own online=true", "https://mirror", "HF_ENDPOINT, value: 'https://own'", ""},
+		{"modelscope://a/b endpoint=http://own:8080", "", "MODELSCOPE_DOMAIN, value: 'own:8080'", ""},
 		{"hf://a/b container=other", "", "HF_ENDPOINT, value: 'https://own'", ""},
 		{"s3://models/a", "", "HF_ENDPOINT, value: 'https://own'", ""},
 	} {

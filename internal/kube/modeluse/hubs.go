@@ -37,10 +37,14 @@ func (a Admission) checkHubs(p *program) error {
 	return nil
 }
 
-// SameHub reports whether two addresses differ only in their spelling or their login.
+// SameHub reports whether two addresses differ only in their spelling, their scheme or their login.
 func SameHub(a, b string) bool {
-	spelling := strings.NewReplacer("://www.", "://", "://hf.co/", "://huggingface.co/")
-	return spelling.Replace(withoutLogin(a)+"/") == spelling.Replace(withoutLogin(b)+"/")
+	spelling := strings.NewReplacer("//www.", "//", "//hf.co/", "//huggingface.co/")
+	key := func(address string) string {
+		_, rest, _ := strings.Cut(withoutLogin(address), ":")
+		return spelling.Replace(rest + "/")
+	}
+	return key(a) == key(b)
 }
 
 // withoutLogin returns an address in one spelling, and with nothing that may be secret.
