@@ -36,7 +36,7 @@ func TestRealLibraries(t *testing.T) {
 	l.hub.Restrict("Acme/Private", modelhubtest.Private)
 	l.install(map[string]any{"byName": map[string]any{
 		"namespaces": []string{"default"}, "weights": "one",
-		"onlineEndpoint": map[string]any{"enabled": false}, // TestClients and TestOnlineAfterMovedBranch have it
+		"onlineEndpoint":      map[string]any{"enabled": false}, // TestClients and TestOnlineAfterMovedBranch have it
 		"huggingFaceEndpoint": l.hub.HuggingFace, "modelScopeEndpoint": l.hub.ModelScope,
 	}})
 	l.awaitAdmission()

@@ -105,5 +105,5 @@ func askVLLM(p *platform, pod *corev1.Pod, environment string) string {
 	}
 	script, err := os.ReadFile("testdata/clients/ask.py")
 	must(p.t, err)
-	return p.run("kubectl", "exec", pod.Name, "--", environment+"/bin/python", "-c", string(script), exampleModel)
+	return p.run("kubectl", "exec", pod.Name, "--container=app", "--", environment+"/bin/python", "-c", string(script), exampleModel)
 }
