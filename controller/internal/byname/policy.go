@@ -71,7 +71,7 @@ type Config struct {
 
 // checkNamespace returns an error unless the Pods of a namespace may ask for models. The chart has the same rule.
 func (c *Config) checkNamespace(name string) error {
-	const unserved = "Shoal does not serve the annotation " + modeluse.Annotation + " in the namespace %s: %s"
+	const unserved = "this cluster does not serve the annotation " + modeluse.Annotation + " in the namespace %s: %s"
 	isAmongAll := slices.Contains(c.Namespaces, "*") && !strings.HasPrefix(name, "kube-")
 	switch {
 	case name == c.Namespace || name == metav1.NamespaceSystem || name == corev1.NamespaceNodeLease:
