@@ -25,7 +25,7 @@ var notFollowed = map[string]string{
 	"shoal plan tries those":          "it is a statement",
 	"peer.keepFree is the reserve":    "it is a statement",
 	"fast-nodes.yaml has all":         "it is a statement, which TestCPURequests checks",
-	"want auto, or a list":            "it names a mistake in a file of values",
+	"byName.namespaces: want auto":    "it names a mistake in a file of values",
 	"is --context correct?":           "it is a question",
 	"[] (with --set-json)":            "it is a part of other remedies",
 	"set the Helm value %s=%dm":       "TestRemediesForRequests follows it for each value, so its words differ",
