@@ -253,7 +253,7 @@ func TestRegistryStorage(t *testing.T) {
 
 	const dir = "/var/lib/registry-volume"
 	u.run(second.Inside("mkdir", "--mode=777", dir)...)
-	u.apply(`{apiVersion: v1, kind: PersistentVolume, metadata: {name: fast}, spec: {storageClassName: fast, capacity: {storage: 100Gi},
+	u.apply(`{apiVersion: v1, kind: PersistentVolume, metadata: {name: fast}, spec: {storageClassName: fast, capacity: {storage: 270Gi},
 accessModes: [ReadWriteOnce], hostPath: {path: ` + dir + `}}}`)
 	u.upgrade(map[string]any{"registry": map[string]any{"storage": map[string]any{"className": "fast"}}})
 	u.awaitCondition("job-v1", "Healthy", "False", "kubectl delete pvc shoal-registry")
