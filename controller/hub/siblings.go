@@ -18,16 +18,21 @@ import (
 
 // recordOfSibling returns a record with the commit that a sibling of the model has, or nil.
 func (r packRun) recordOfSibling(ctx context.Context) (*record.Record, error) {
+	source := &r.md.Spec.ModelSource
+	if isOfHub := source.HuggingFace != nil || source.ModelScope != nil; !isOfHub || record.PinOf(source) != "" {
+		return nil, nil
+	}
 	all, err := listFrom(ctx, r.apiServer, client.InNamespace(r.md.Namespace)) // the cache may lack the latest commit
 	if err != nil {
 		return nil, err
 	}
-	source := &r.md.Spec.ModelSource
+	own := record.Record{Source: *source}
 	all = slices.DeleteFunc(all, func(other v1alpha1.ModelDistribution) bool {
-		isSibling := followsSource(&other) && sources.Origin(&other.Spec.ModelSource) == sources.Origin(source)
+		isSibling := followsSource(&other) && sources.Origin(&other.Spec.ModelSource) == sources.Origin(source) &&
+			own.HasEndpointOf(&other.Spec) // another hub may have another repository of that name
 		return !isSibling || other.UID == r.md.UID || !other.DeletionTimestamp.IsZero() || !record.IsCommit(commitOf(&other))
 	})
-	if len(all) == 0 || record.PinOf(source) != "" {
+	if len(all) == 0 {
 		return nil, nil
 	}
 	// Siblings of release 0.6.0 may differ. The one that Pods use counts, or else the newest.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 )
 
 // sibling returns the object of an annotation that leaves files out.
@@ -61,5 +62,22 @@ func TestSiblingOvertakesPacking(t *testing.T) {
 	result, err := packRun{reconciler: s.reconciler, md: worker}.unlessSiblingDiffers(t.Context(), packed)
 	if err != nil || result.found == nil || result.found.Image.Revision != second {
 		t.Errorf("got %+v, %v", result, err)
+	}
+}
+
+// TestSameNameOnAnotherHub: that is another repository, which lacks the first one's commit.
+func TestSameNameOnAnotherHub(t *testing.T) {
+	s := newSite(t)
+	s.commit("a")
+	s.apply(s.named(modeluse.HuggingFace))
+	own := modelhubtest.Start(modelhubtest.Config{})
+	t.Cleanup(own.Close)
+	commit := own.Commit(siteModel, map[string][]byte{"notes.txt": []byte("of the company")})
+	m := modeluse.Model{Kind: modeluse.HuggingFace, Name: siteModel, Endpoint: own.HuggingFace}
+	md := s.named(m.Kind)
+	md.Name, md.Spec = m.ClaimName(), m.Spec("hub", "")
+	found, err := packRun{reconciler: s.reconciler, md: s.create(md)}.recordOfSibling(t.Context())
+	if found != nil || err != nil {
+		t.Errorf("instead of %s, it gets %+v: %v", commit, found, err)
 	}
 }

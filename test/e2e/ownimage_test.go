@@ -27,6 +27,13 @@ for name in "Acme/Tiny", "Acme/BuiltIn":
     print(name, open(hf_hub_download(name, "config.json")).read())
 `
 
+// readDraft stands for an offline engine, whose last argument names its draft model.
+const readDraft = `
+import os, sys
+from huggingface_hub import hf_hub_download
+print("offline", os.environ["HF_HUB_OFFLINE"], open(hf_hub_download(sys.argv[-1], "config.json")).read())
+`
+
 const askOwnHub = `
 import huggingface_hub as hf
 try:
@@ -95,6 +102,12 @@ func TestEndpointInOwnImage(t *testing.T) {
 	if _, ok := tokens.Load("Bearer hf_own"); !ok {
 		t.Error("the image's hub has not got the token")
 	}
+
+	t.Log("a draft model is added")
+	u.hub.Commit("Acme/Draft", map[string][]byte{"config.json": []byte(`"draft"`)})
+	engine := u.onlinePod("engine", library, readDraft, "vllm", "serve", "Acme/Tiny", "--spec-model", "Acme/Draft")
+	engine.Annotations[modeluse.Annotation] = "hf://Acme/Tiny"
+	u.expect(output(engine), `offline 1 "draft"`)
 
 	t.Log("eight clients list many files")
 	many := u.onlinePod("many", library, listAtOnce)

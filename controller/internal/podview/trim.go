@@ -77,6 +77,7 @@ func outline(p *corev1.Pod) corev1.Pod {
 		kept.Annotations = map[string]string{
 			modeluse.Annotation: text, modeluse.WeightsAnnotation: p.Annotations[modeluse.WeightsAnnotation],
 			modeluse.WarningsAnnotation: p.Annotations[modeluse.WarningsAnnotation],
+			modeluse.AddedAnnotation:    p.Annotations[modeluse.AddedAnnotation],
 		}
 	}
 	return kept

@@ -108,7 +108,7 @@ func plan(cfg Config, o objects) *step {
 	}
 	for _, rule := range []func(Config, objects) *step{
 		tieDisk, replacePod, provideClaim, provideNodeDisk, rebindDisk, noteInstallation,
-		keepRecord, giveUpDisk, growClaim, retainVolume,
+		keepRecord, giveUpDisk, retainVolume, growClaim,
 	} {
 		if todo := rule(cfg, o); todo != nil {
 			return todo

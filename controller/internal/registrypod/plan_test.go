@@ -77,7 +77,7 @@ func TestPlan(t *testing.T) {
 		"after the copy":    {changes: []change{inCloud, copies, newPod, ready}, problem: "is complete"},
 		"on a node":         {notDurable: "no default StorageClass"},
 		"in a cloud":        {changes: []change{ofClass, inCloud}},
-		"a class that deletes volumes": {changes: []change{ofClass, inCloud, func(_ *Config, o *objects) {
+		"a class that deletes volumes": {changes: []change{ofClass, inCloud, larger, func(_ *Config, o *objects) {
 			o.volume.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete
 			o.volume.Spec.ClaimRef = &corev1.ObjectReference{UID: o.claim.UID}
 		}}, step: "reclaim policy Retain"},

@@ -15,6 +15,8 @@ func TestRepositoriesOfEnginesAreAdded(t *testing.T) {
 		{"hf://a/b", vllm + `'--speculative_config={"model":"c/d","revision":"v2"}']`, "hf://c/d@v2 container=c"},
 		{"hf://a/b", vllm + `--speculative-config.model, c/d]`, draft},
 		{"hf://a/b", vllm + `--speculative-config, '{"method": "ngram", "model": "ngram"}']`, ""},
+		{"hf://a/b", vllm + `--spec-model, c/d]`, draft},
+		{"hf://a/b", "command: [llama-server, -hf, a/b, -hff, x.gguf, --spec-draft-hf, c/d]", "hf://c/d quantization=Q4_K_M container=c"},
 		{"hf://a/b", vllm + `--tokenizer, c/d]`, tokenizer},
 		{"hf://a/b", vllm + `--tokenizer, c/d, --speculative-model, c/d]`, draft},
 		{"hf://a/b", vllm + `--lora-modules, x=c/d, y=/local, '{"name": "z", "path": "e/f"}']`, draft + "\nhf://e/f container=c"},

@@ -126,6 +126,12 @@ func TestEndpoint(t *testing.T) {
 			[]string{first + "/h", first + "HF_HUB_CACHE"},
 		},
 		{
+			"nothing is copied into a volume below a covered folder", online,
+			"containers: [{name: s, env: [{name: HF_HOME, value: /h}, {name: HF_HUB_CACHE, value: /h/hub}], volumeMounts: [{name: v, mountPath: /h/hub}]}]",
+			[]string{"--cache=/.shoal/covering/h/hub --covered=/h a/b", first + "/.shoal/covering/h/hub/models--a--b<-"},
+			[]string{"covering/h/hub<- in v"},
+		},
+		{
 			"a cache in a volume gets no links", online, "containers: [{name: s, env: [{name: HF_HUB_CACHE, value: /c}], volumeMounts: [{name: v, mountPath: /c}]}]",
 			[]string{"--cache=/c a/b"},
 			nil,

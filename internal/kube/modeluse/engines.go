@@ -23,13 +23,17 @@ var (
 	// engineWord matches the last word before the options of an engine, together with the word before it.
 	engineWord = regexp.MustCompile(`(^|[ /])((vllm|sglang) serve|vllm\.entrypoints\.[\w.]+|sglang\.launch_server|` +
 		`dynamo\.(vllm|sglang)|llama-(server|cli)|text-generation-launcher|text-embeddings-router)$`)
-	engineImage    = regexp.MustCompile(`vllm|sglang|llama\.cpp|text-(generation|embeddings)-inference`)
-	wholeName      = whole(repository)
-	changesFolder  = regexp.MustCompile(`\bcd\s`)
-	modelOptions   = []string{"--model", "--model-path", "--model-id"}
-	draftOptions   = []string{"--speculative-model", "--speculative-draft-model-path", "--speculative-draft-model", "--speculative-config.model"}
-	adapterOptions = []string{"--lora-modules", "--lora-paths"}
-	llamaOptions   = []string{"-hf", "-hfr", "--hf-repo", "-hfd", "-hfrd", "--hf-repo-draft"}
+	engineImage   = regexp.MustCompile(`vllm|sglang|llama\.cpp|text-(generation|embeddings)-inference`)
+	wholeName     = whole(repository)
+	changesFolder = regexp.MustCompile(`\bcd\s`)
+	modelOptions  = []string{"--model", "--model-path", "--model-id"}
+	draftOptions  = []string{
+		"--spec-model", "--speculative-model", "--speculative-config.model", // vLLM
+		"--speculative-draft-model-path", "--speculative-draft-model", // SGLang
+	}
+	adapterOptions    = []string{"--lora-modules", "--lora-paths"}
+	llamaModelOptions = []string{"-hf", "-hfr", "--hf-repo"}
+	llamaDraftOptions = []string{"-hfd", "-hfrd", "--hf-repo-draft", "--spec-draft-hf"}
 )
 
 // engineOptions are the values of each option, by its name with dashes. Those before the first option have the name "".
@@ -121,12 +125,14 @@ func (o engineOptions) repositories() (all []namedRepository) {
 			add(adapter.Path, "", true)
 		}
 	}
-	for _, option := range llamaOptions {
-		if value := o.first(option); o.first("-hff", "--hf-file") == "" {
-			name, quantization, _ := strings.Cut(value, ":")
-			add(name+":"+cmp.Or(quantization, "Q4_K_M"), "", true) // the default of llama.cpp
-		}
+	addGGUF := func(value string) {
+		name, quantization, _ := strings.Cut(value, ":")
+		add(name+":"+cmp.Or(quantization, "Q4_K_M"), "", true) // the default of llama.cpp
 	}
+	if o.first("-hff", "--hf-file") == "" { // that option replaces the quantization
+		addGGUF(o.first(llamaModelOptions...))
+	}
+	addGGUF(o.first(llamaDraftOptions...))
 	tokenizer, revision := cmp.Or(o.first("--tokenizer", "--tokenizer-path"), o.model()), o.first("--tokenizer-revision")
 	if isOfModel := tokenizer == o.model(); !isOfModel || revision != "" {
 		add(tokenizer, revision, isOfModel)

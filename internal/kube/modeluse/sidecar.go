@@ -60,7 +60,7 @@ func (a Admission) sidecarOf(p *program, listed []Model, port int32) corev1.Cont
 		Command: command, Args: args, EnvFrom: slices.Clone(p.EnvFrom), Env: p.variablesOfSidecar(client), VolumeMounts: mounts,
 		RestartPolicy: new(corev1.ContainerRestartPolicyAlways), SecurityContext: helper.SecurityOf(p.Container),
 		Resources: a.Endpoint.resourcesFor(p.container), TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
-		// The next container starts when this hook has ended. A startup probe would take a second or two longer.
+		// The next container starts when this hook has ended. With a startup probe, it would wait for the next probe.
 		Lifecycle: &corev1.Lifecycle{PostStart: &corev1.LifecycleHandler{
 			Exec: &corev1.ExecAction{Command: slices.Concat(command, []string{"--wait"})},
 		}},
@@ -75,7 +75,11 @@ func (c *container) mountsOfSidecar() (mounts []corev1.VolumeMount, covered []st
 		}
 	}
 	for _, m := range c.VolumeMounts {
-		if m.MountPropagation = nil; isBelowAny(covered, m.MountPath) { // propagation may need privileges
+		m.MountPropagation = nil // it may need privileges
+		if isBelowAny(covered, m.MountPath) {
+			if m.Name != downloadsVolume && !IsClaimName(m.Name) {
+				continue // the sidecar would copy the image's files into this volume of the user
+			}
 			m.MountPath = path.Join(CoveringFolder, m.MountPath)
 		}
 		mounts = append(mounts, m)

@@ -35,7 +35,7 @@ type byNameFlags struct {
 
 func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	p := &f.allowed
-	fl.StringSliceVar(&p.Namespaces, "by-name-namespaces", nil, "with --webhook, and --built-in-registry or --by-name-registry: namespaces whose Pods may name models in the annotation shoal.dev/use; *: all but kube-* (default: none)")
+	fl.StringSliceVar(&p.Namespaces, "by-name-namespaces", nil, "namespaces whose Pods may use the annotation shoal.dev/use. * means all but kube-*. It needs --webhook and a registry (default: none)")
 	fl.StringSliceVar(&p.Models, "by-name-models", []string{"hf://*", "modelscope://*"}, "patterns of the sources that these Pods may name; * matches any characters")
 	fl.StringSliceVar(&p.Endpoints, "by-name-endpoints", nil, "endpoints that these Pods may name (default: none)")
 	fl.StringVar(&p.HuggingFace, "by-name-hugging-face", "", "endpoint for their hf:// sources (default: Hugging Face itself)")
@@ -47,7 +47,7 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.BoolVar(&p.Roles, "by-name-roles", false, "let these Pods use the cloud roles of --role-namespaces")
 	fl.StringVar(&p.Weights, "by-name-weights", modeluse.AllCopies, "default of the option weights for new Pods: one or all")
 	fl.BoolVar(&p.Drafts, "by-name-drafts", false, "let nodes fetch their models from Hugging Face or ModelScope before these are packed. It needs --steer-pods, and mirrors of --mirror-pod with --drafts")
-	fl.BoolVar(&p.Enforce, "by-name-enforce", false, "before Kubernetes 1.30: refuse such a Pod in other namespaces, and evict it if it missed admission, has an owner other than a Job, and never became Ready")
+	fl.BoolVar(&p.Enforce, "by-name-enforce", false, "before Kubernetes 1.30: refuse annotated Pods in other namespaces. Evict those that missed admission and were never Ready, unless a Job or nothing owns them")
 	fl.IntVar(&p.MaxModels, "by-name-max-models", 10, "number of models that the Pods of one namespace may name")
 	fl.StringVar(&f.maxSize, "by-name-max-size", "100Gi", "size of these models together")
 	fl.DurationVar(&p.IdleTime, "by-name-idle-time", 24*time.Hour, "how long such a model keeps its room without a Pod, even if the built-in registry is full")
