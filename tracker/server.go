@@ -218,6 +218,7 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle("GET "+wire.ProgressPath, s.handle(s.getProgress, certs.Controller, certs.Client))
 	mux.Handle("GET "+wire.StatusPath, s.handle(s.getStatus, certs.Controller))
 	mux.Handle("GET "+wire.HoldersPath, s.handle(s.getHolders, certs.Controller, certs.Client))
+	mux.Handle("GET "+wire.DraftsPath+"/{id}", s.handle(s.getDraftHolders, certs.Controller))
 	mux.Handle("GET "+wire.NodesPath, s.handle(s.getNodes, certs.Controller, certs.Client))
 	mux.Handle("POST "+wire.ProgressPath, s.handle(s.postProgress, downloaders...))
 	mux.Handle("PATCH "+wire.ProgressPath, s.handle(s.patchProgress, downloaders...))

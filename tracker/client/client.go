@@ -302,6 +302,15 @@ func (c *Client) Holders(ctx context.Context, name string) (wire.Holders, error)
 	return h, nil
 }
 
+// DraftHolders returns the addresses of nodes of the caller's cluster that have all files of a draft.
+func (c *Client) DraftHolders(ctx context.Context, reference string) ([]string, error) {
+	var h wire.DraftHolders
+	if err := c.callJSON(ctx, http.MethodGet, wire.DraftsPath+"/"+wire.ImageID(reference), nil, &h, 0); err != nil {
+		return nil, fmt.Errorf("look up the nodes that have %s: %w", reference, err)
+	}
+	return h.Addrs, nil
+}
+
 // Nodes returns which node of the caller's cluster has which model. Callers should keep to the reply's ReuseMS.
 func (c *Client) Nodes(ctx context.Context) (wire.NodesReply, error) {
 	var reply wire.NodesReply

@@ -14,7 +14,8 @@ type Progress struct {
 	// only its own.
 	Models []ModelProgress `json:"models"`
 	// Unused has the ImageIDs of the cluster's models that are complete on the node, but not in Models.
-	// No Pod uses them, and the node does not preload them.
+	// No Pod uses them, and the node does not preload them. A whole draft is listed even if it is in Models:
+	// other models may have its reference, and the controller reads its files (DraftsPath).
 	Unused []string `json:"unused,omitempty"`
 	// Problems concern the node itself, or Pods on it.
 	Problems []Problem `json:"problems,omitempty"`
