@@ -23,7 +23,8 @@
 //	AwaitVolume                 wakes (channel taskChanged), checks the files, and pins them
 //	csi: Mount                  shows them to the Pod
 //
-// The first Pods of a model may get its draft instead. drafts.go changes that to the image.
+// The first Pods of a model may get its draft instead. drafts.go changes that to the image. draftfiles.go
+// lets the controller pack that image from the node's files.
 //
 // # Parts
 //

@@ -238,6 +238,7 @@ func New(cfg Config) (*Peer, error) {
 	if err := p.connectParts(); err != nil {
 		return nil, err
 	}
+	cfg.Swarm.OfferDrafts(p.openDraftFile)
 	return p, nil
 }
 

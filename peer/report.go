@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"time"
@@ -96,7 +97,7 @@ func (p *Peer) disk() wire.Disk {
 }
 
 // unusedImages returns the wire.ImageID of the cluster's models that are on the disk, and not among those reported. A Pod
-// starts at once with such a model.
+// starts at once with such a model. Whole drafts are always listed: see wire.Progress.
 func (p *Peer) unusedImages(reported []wire.ModelProgress) (unused []string) {
 	named := map[string]bool{}
 	for _, m := range reported {
@@ -107,6 +108,8 @@ func (p *Peer) unusedImages(reported []wire.ModelProgress) (unused []string) {
 			unused = append(unused, id)
 		}
 	}
+	unused = slices.AppendSeq(unused, maps.Keys(p.wholeDrafts()))
+	slices.Sort(unused)
 	return unused
 }
 

@@ -124,5 +124,8 @@ func (p *Peer) sample() metrics.Sample {
 	for _, m := range report.Models {
 		states[m.State]++
 	}
-	return metrics.Sample{Report: report, States: states, LongestWait: p.longestWait(), Unsynced: p.cfg.Store.UnsyncedBytes()}
+	return metrics.Sample{
+		Report: report, States: states, LongestWait: p.longestWait(),
+		Unsynced: p.cfg.Store.UnsyncedBytes(), SentOfDrafts: p.cfg.Swarm.SentOfDrafts(),
+	}
 }

@@ -29,6 +29,8 @@ type Config struct {
 	Listener net.Listener
 	// ServerTLS and ClientTLS configure mutual TLS. If both are nil, connections are plain text.
 	ServerTLS, ClientTLS *tls.Config
+	// Cluster returns the cluster in the node's certificate, whose controller may read drafts. nil means none.
+	Cluster func() string
 	// Download and Upload limit the bytes from and to peers. nil means no limit. Their burst must be at least BlockSize.
 	Download, Upload *rate.Limiter
 	// Wait is called before n bytes are read from a registry, or from a node in another zone. It blocks as long as the node
@@ -82,6 +84,9 @@ func New(cfg Config) (*Client, error) {
 	}
 	if cfg.Wait == nil {
 		cfg.Wait = func(context.Context, int) error { return nil }
+	}
+	if cfg.Cluster == nil {
+		cfg.Cluster = func() string { return "" }
 	}
 	if cfg.Hurry == nil {
 		cfg.Hurry = func() {}

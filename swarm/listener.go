@@ -86,6 +86,10 @@ func (s *sharedListener) dispatch(conn net.Conn) {
 	_ = conn.SetReadDeadline(time.Time{})
 	accepted, counted := s.http, &s.rangeConns
 	if first[0] == bitTorrentByte {
+		if !callerOf(conn).mayShare() {
+			_ = conn.Close()
+			return
+		}
 		accepted, counted = s.bitTorrent, &s.peerConns
 	}
 	remove := counted.add(conn)

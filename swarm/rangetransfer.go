@@ -20,6 +20,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/transfer/pace"
 	"github.com/shoal-project/shoal/internal/transfer/ranges"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 const (
@@ -47,7 +48,7 @@ const (
 //
 // Nodes of different zones use it for leased pieces, because BitTorrent would send each piece many times over a link that
 // can be slow. Neighbours use it unless their link is slow (neighbours.go). They also begin their news connections here
-// (newsconn.go).
+// (newsconn.go). The controller reads drafts here (drafts.go).
 type rangeTransfer struct {
 	findSession func(metainfo.Hash) *Session
 	server      *http.Server
@@ -61,6 +62,13 @@ type rangeTransfer struct {
 	received    atomic.Int64  // bytes from neighbours
 	awaitedAt   atomic.Int64  // when the last request with waitingHeader arrived (UnixNano)
 	stallTime   time.Duration // zoneStallTime, except in tests
+	writeTime   time.Duration // how long a receiver may read nothing
+
+	// See drafts.go.
+	cluster      func() string
+	openDraft    atomic.Pointer[OpenDraftFile]
+	draftSlots   chan struct{}
+	sentOfDrafts atomic.Int64 // bytes
 
 	// A node's rate is compared with that of the others that it reaches in the same way.
 	zones, neighbours pace.Link
@@ -72,6 +80,7 @@ func newRangeTransfer(c *Client, l net.Listener, cfg Config) *rangeTransfer {
 		findSession: c.findSession, upload: cfg.Upload, hurry: cfg.Hurry, stallTime: zoneStallTime + c.slack,
 		slots: make(chan struct{}, maxExports), ended: make(chan struct{}),
 		zones: pace.Link{Floor: zoneFloor}, neighbours: pace.Link{Floor: neighbourFloor},
+		writeTime: 3*zoneStallTime + c.slack, cluster: cfg.Cluster, draftSlots: make(chan struct{}, maxDraftFiles),
 	}
 	z.http = &http.Client{
 		Transport: &http.Transport{
@@ -86,11 +95,15 @@ func newRangeTransfer(c *Client, l net.Listener, cfg Config) *rangeTransfer {
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/swarms/{hash}/pieces/{piece}", z.sendRun)
-	mux.HandleFunc("GET /v1/swarms/{hash}/news", z.acceptNews)
+	mux.HandleFunc("GET /v1/swarms/{hash}/pieces/{piece}", onlyFor(caller.mayShare, z.sendRun))
+	mux.HandleFunc("GET /v1/swarms/{hash}/news", onlyFor(caller.mayShare, z.acceptNews))
+	mux.HandleFunc("GET "+wire.DraftsPath+"/{id}/file", onlyFor(z.mayReadDrafts, z.sendDraftFile))
 	z.server = &http.Server{
 		Handler: mux, ReadHeaderTimeout: firstByteTime + c.slack, IdleTimeout: 2 * idleTime, MaxHeaderBytes: 8 << 10,
-		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug), ConnContext: withSocket,
+		ErrorLog: slog.NewLogLogger(cfg.Logger.Handler(), slog.LevelDebug),
+		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
+			return context.WithValue(withSocket(ctx, conn), callerKey{}, callerOf(conn))
+		},
 	}
 	go func() {
 		defer close(z.ended)
@@ -180,35 +193,44 @@ func (z *rangeTransfer) sendRun(w http.ResponseWriter, r *http.Request) {
 	case <-r.Context().Done():
 		return
 	}
-	buf := ranges.GetBuffer()
-	defer ranges.PutBuffer(buf)
-	for ; off < end; off += ranges.BufferSize {
-		if err := z.sendPart(w, r, s, buf[:min(ranges.BufferSize, end-off)], off); err != nil {
-			s.log.Debug("pieces not sent to another node", "piece", run.First, "error", err)
-			panic(http.ErrAbortHandler) // so that the receiver does not take this for the end of the body
-		}
+	if err := z.sendSpan(w, r, span{s.storage, off, end}, &s.exported); err != nil {
+		s.log.Debug("pieces not sent to another node", "piece", run.First, "error", err)
+		panic(http.ErrAbortHandler) // so that the receiver does not take this for the end of the body
 	}
 }
 
-// sendPart reads len(part) bytes of the blob at off, and sends them.
-func (z *rangeTransfer) sendPart(w http.ResponseWriter, r *http.Request, s *Session, part []byte, off int64) error {
-	if z.upload != nil {
-		if err := z.upload.WaitN(r.Context(), len(part)); err != nil {
+// span is the bytes of a blob from off to end.
+type span struct {
+	blob     io.ReaderAt
+	off, end int64
+}
+
+// sendSpan sends a body within the upload limit, and adds its bytes to count.
+func (z *rangeTransfer) sendSpan(w http.ResponseWriter, r *http.Request, s span, count *atomic.Int64) error {
+	buf := ranges.GetBuffer()
+	defer ranges.PutBuffer(buf)
+	for off := s.off; off < s.end; off += ranges.BufferSize {
+		part := buf[:min(ranges.BufferSize, s.end-off)]
+		if z.upload != nil {
+			if err := z.upload.WaitN(r.Context(), len(part)); err != nil {
+				return err
+			}
+		}
+		if _, err := s.blob.ReadAt(part, off); err != nil && !errors.Is(err, io.EOF) {
+			return err
+		}
+		// Without a deadline, a client that reads nothing would occupy its slot forever.
+		if err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(z.writeTime)); err != nil {
+			return err
+		}
+		// The bytes count before the write, so that no receiver has more than its sender has counted.
+		count.Add(int64(len(part)))
+		z.sent.Add(int64(len(part)))
+		if _, err := w.Write(part); err != nil {
 			return err
 		}
 	}
-	if _, err := s.storage.ReadAt(part, off); err != nil && !errors.Is(err, io.EOF) {
-		return err
-	}
-	// Without a deadline, a client that reads nothing would occupy its slot forever.
-	if err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(3*zoneStallTime + s.client.slack)); err != nil {
-		return err
-	}
-	// The bytes count before the write, so that no receiver has more than its sender has counted.
-	s.exported.Add(int64(len(part)))
-	z.sent.Add(int64(len(part)))
-	_, err := w.Write(part)
-	return err
+	return nil
 }
 
 // otherNode is a node that sends ranges of whole pieces. It implements ranges.Holder.

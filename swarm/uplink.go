@@ -59,7 +59,7 @@ func slowRangeTime(n int64) time.Duration {
 
 type socketKey struct{}
 
-// withSocket is the ConnContext of the server for ranges.
+// withSocket is for the ConnContext of the server for ranges.
 func withSocket(ctx context.Context, conn net.Conn) context.Context {
 	return context.WithValue(ctx, socketKey{}, socketOf(conn))
 }

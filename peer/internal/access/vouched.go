@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/signature"
@@ -32,7 +33,9 @@ func (g *Gate) recordVerdict(word state.Verdict, img *image.Image) {
 		return
 	}
 	var err error
-	if img != nil && next.Metadata == nil { // there is nothing to hand on, but an earlier refusal has ended
+	// Without metadata, there is nothing to hand on, but an earlier refusal has ended. A draft has none, and
+	// needs its verdict for the controller.
+	if img != nil && next.Metadata == nil && !draft.Is(g.cfg.Reference) {
 		err = g.cfg.Verdicts.ForgetRefusal(g.cfg.Reference)
 	} else {
 		err = g.cfg.Verdicts.Record(next)

@@ -20,6 +20,8 @@ type Sample struct {
 	LongestWait time.Duration
 	// Unsynced is store.Store.UnsyncedBytes.
 	Unsynced int64
+	// SentOfDrafts is how many bytes the controller has read.
+	SentOfDrafts int64
 }
 
 // Collector reads the node's counts when Prometheus asks for them.
@@ -49,7 +51,7 @@ func New(transfers *transfer.Manager, sample func() Sample) *Collector {
 		imported:    desc("shoal_peer_imported_bytes_total", "Bytes of layers that were received from peers in other zones; shoal_peer_received_bytes_total has them too."),
 		byRanges:    desc("shoal_peer_range_bytes_total", "Bytes of layers that peers in the same zone sent by HTTP ranges instead of BitTorrent; shoal_peer_received_bytes_total has them too."),
 		spare:       desc("shoal_peer_idle_mirror_bytes_total", "Bytes of layers that an idle mirror sent although other nodes had them; shoal_peer_received_bytes_total has them too."),
-		sent:        desc("shoal_peer_sent_bytes_total", "Bytes of layers that were sent to peers."),
+		sent:        desc("shoal_peer_sent_bytes_total", "Bytes of layers that were sent to peers, and of drafts to the controller."),
 		wasted:      desc("shoal_peer_wasted_bytes_total", "Bytes of layers that were received twice or with wrong content."),
 		models:      desc("shoal_peer_models", "Desired models by state.", "state"),
 		unchecked:   desc("shoal_peer_unchecked_layers", "Layers whose pieces are all verified and whose headers or sha256 are being checked."),
@@ -90,19 +92,18 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	count := func(desc *prometheus.Desc, n int64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n), labels...)
 	}
-	sum := c.transfers.Stats()
+	sum, now := c.transfers.Stats(), c.sample()
 	count(c.received, sum.FromRegistry, "registry")
 	count(c.received, sum.FromPeers, "peers")
 	count(c.imported, sum.Imported)
 	count(c.byRanges, sum.ByRanges)
 	count(c.spare, sum.Spare)
-	count(c.sent, sum.Sent)
+	count(c.sent, sum.Sent+now.SentOfDrafts)
 	count(c.wasted, sum.Wasted)
 	gauge := func(desc *prometheus.Desc, value float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value, labels...)
 	}
 	gauge(c.unchecked, float64(c.transfers.Unchecked()))
-	now := c.sample()
 	status := now.Report
 	for state, n := range now.States {
 		gauge(c.models, float64(n), state)

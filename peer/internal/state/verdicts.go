@@ -10,6 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -31,7 +32,7 @@ type ImageVerdict struct {
 	Manifest  digest.Digest `json:"manifest,omitempty"`
 }
 
-// Voucher is the file of a verdict, and what a node sends to its neighbours. A refusal has no Metadata.
+// Voucher is the file of a verdict, and what a node sends to its neighbours. A refusal and a draft have no Metadata.
 type Voucher struct {
 	ImageVerdict
 	Metadata *image.Metadata `json:"metadata,omitempty"`
@@ -160,13 +161,35 @@ func (v *Verdicts) forget(id string) error {
 }
 
 // Allowed returns the images that every node of the cluster may have: they are in the desired set, and the last word on
-// them is no refusal.
+// them is no refusal. Drafts are not among them.
 func (v *Verdicts) Allowed() map[string]ImageVerdict {
+	return v.desiredWith(func(one ImageVerdict) bool {
+		return !draft.Is(one.Reference) && (one.Verdict == Confirmed || one.Verdict == Vouched)
+	})
+}
+
+// Drafts returns the confirmed drafts of the desired set.
+func (v *Verdicts) Drafts() map[string]ImageVerdict {
+	return v.desiredWith(func(one ImageVerdict) bool { return draft.Is(one.Reference) && one.Verdict == Confirmed })
+}
+
+// HasDraft reports whether one of Drafts has this manifest. Several models can have one draft, so the names
+// under which the node has fetched it do not tell whether the cluster still needs it.
+func (v *Verdicts) HasDraft(manifest digest.Digest) bool {
+	for _, one := range v.Drafts() {
+		if one.Manifest == manifest {
+			return true
+		}
+	}
+	return false
+}
+
+func (v *Verdicts) desiredWith(matches func(ImageVerdict) bool) map[string]ImageVerdict {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	all := map[string]ImageVerdict{}
 	for id, one := range v.byImage {
-		if v.desired[id] && (one.Verdict == Confirmed || one.Verdict == Vouched) {
+		if v.desired[id] && matches(one) {
 			all[id] = one
 		}
 	}

@@ -116,7 +116,8 @@ func (f *peerFlags) startSwarm(ctx context.Context, governor *yield.Governor) (*
 		return nil, err
 	}
 	bt, err := swarm.New(swarm.Config{
-		Listener: l, ServerTLS: f.ServerTLS(certs.Node, certs.Mirror), ClientTLS: f.ClientTLS(certs.Node, certs.Mirror), Logger: f.Log,
+		Listener: l, ClientTLS: f.ClientTLS(certs.Node, certs.Mirror), Logger: f.Log,
+		ServerTLS: f.ServerTLS(certs.Node, certs.Mirror, certs.Controller), Cluster: f.cluster, // a controller gets only drafts
 		Download: governor.Download(), Upload: governor.Upload(), Wait: governor.WaitDownload, Hurry: governor.Hurry,
 		Slack: f.Slack,
 	})
