@@ -227,6 +227,9 @@ func (p *Peer) leaveDraft(ctx context.Context, t *task) error {
 			return err
 		}
 	}
+	if p.verdicts.HasDraft(ofDraft) { // another model still has it, and the controller may be reading it
+		return nil
+	}
 	err := p.cfg.Store.RemoveModel(ofDraft)
 	if errors.Is(err, store.ErrInUse) || errors.Is(err, store.ErrNotFound) { // another namespace may have the same draft
 		return nil

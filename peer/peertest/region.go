@@ -1,6 +1,5 @@
 // Package peertest runs the surroundings of a node for tests: a registry and a tracker on loopback, images in the
-// registry, and a store and a swarm client for the node. Only tests of package peer and of the packages below it import
-// it.
+// registry, and a store and a swarm client for the node. Only tests import it.
 package peertest
 
 import (

@@ -90,6 +90,9 @@ func (u *UnusedModels) RemoveDeleted(ctx context.Context, now time.Time) error {
 // named: like the images of containers, it stays until its space is needed. Without an explicit answer about each name,
 // it returns an error.
 func (u *UnusedModels) clusterHas(ctx context.Context, manifest digest.Digest) (bool, error) {
+	if u.Verdicts.HasDraft(manifest) {
+		return true, nil
+	}
 	names, err := u.Store.ModelNames(manifest)
 	if err != nil || len(names) == 0 {
 		return true, err
