@@ -96,6 +96,7 @@ var rules = []rule{
 	{"controller/hub", []string{"controller/clusters", "controller/conditions", "controller/finalizer", "controller/internal/borders", "controller/internal/fewest", "controller/internal/record", "controller/internal/relay", "controller/internal/retained", "controller/packing", "controller/registries", "controller/sources", "api", "api/...", "internal/..."}, "the hub and the members meet in the API server only"},
 	{"controller/member", []string{"controller/clusters", "controller/conditions", "controller/finalizer", "controller/internal/podevent", "controller/internal/podview", "controller/registries", "controller/scheduling", "api", "api/...", "tracker/client", "tracker/wire", "internal/..."}, "the hub and the members meet in the API server only"},
 	{"controller/sources", []string{"controller/internal/...", "api", "api/...", "model", "model/publish", "model/source", "model/source/...", "internal/..."}, "it opens every kind of source that a ModelDistribution can name"},
+	{"controller/internal/nodefiles", []string{"tracker/client", "tracker/wire", "internal/..."}, "it asks the tracker and nodes, and knows nothing of packings"},
 	{"controller/...", []string{"controller/...", "api", "api/...", "model", "model/publish", "tracker/client", "tracker/wire", "internal/..."}, "the controller writes intent: it sees api, model and the tracker's client"},
 
 	{"charts/readme", nil, "it reads values.yaml and nothing else"},
