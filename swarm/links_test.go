@@ -1,6 +1,7 @@
 package swarm
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -181,7 +182,8 @@ func TestNewsHandshakeRefusals(t *testing.T) {
 		{swarms + "x/news?port=1", newsProtocol, http.StatusBadRequest},
 		{swarms + strings.Repeat("0", 40) + "/news?port=1", newsProtocol, http.StatusServiceUnavailable},
 	} {
-		req := httptest.NewRequest(http.MethodGet, tt.url, http.NoBody)
+		plain := context.WithValue(t.Context(), callerKey{}, caller{}) // as the server does for a connection
+		req := httptest.NewRequestWithContext(plain, http.MethodGet, tt.url, http.NoBody)
 		req.Header.Set("Upgrade", tt.upgrade)
 		answer := httptest.NewRecorder()
 		if slow.client.ranges.server.Handler.ServeHTTP(answer, req); answer.Code != tt.want {
