@@ -22,6 +22,10 @@ import (
 // limit, everyone who can create a ModelDistribution could make the mirror connect to any number of hosts.
 const maxNamed = 100
 
+// maxDrafts limits the hosts of drafts, which do not count as registries. It is twice the 256 drafts of a controller,
+// because a desired set may still name drafts that have ended.
+const maxDrafts = 512
+
 // Set are the registries that the mirror reads from: the configured ones, and those that the clusters'
 // ModelReplicas name. A replica gives only the name of a registry, so the mirror connects to that name by HTTPS.
 // Credentials come from the replicas, too (see account).
@@ -156,18 +160,29 @@ func (u *Set) update(named map[string][]string, partial bool) (changed bool, err
 
 // chooseNamed returns the registries to serve because replicas name them; u.mu is held.
 func (u *Set) chooseNamed() (names []string, err error) {
-	wanted := map[string][]string{}
+	registries, drafts := map[string][]string{}, map[string][]string{}
 	for cluster, all := range u.named {
-		wanted[cluster] = slices.DeleteFunc(slices.Clone(all), func(name string) bool {
-			up := u.byName[name]
-			return up != nil && !up.cfg.onlyFromReplicas
-		})
+		for _, name := range all {
+			if up := u.byName[name]; up != nil && up.Trusted() {
+				continue
+			}
+			if draft.Is(name) {
+				drafts[cluster] = append(drafts[cluster], name)
+			} else {
+				registries[cluster] = append(registries[cluster], name)
+			}
+		}
 	}
-	names, left := shareNamed(wanted, func(name string) bool { return u.byName[name] != nil }, maxNamed)
+	served := func(name string) bool { return u.byName[name] != nil }
+	names, left := shareNamed(registries, served, maxNamed)
 	if left != "" {
 		err = fmt.Errorf("registry %s is not served: replicas name more than %d registries; configure some with --upstream", left, maxNamed)
 	}
-	return names, err
+	hosts, left := shareNamed(drafts, served, maxDrafts)
+	if left != "" {
+		err = errors.Join(err, fmt.Errorf("draft %s is not served: replicas name more than %d drafts", left, maxDrafts))
+	}
+	return append(names, hosts...), err
 }
 
 // shareNamed chooses at most `limit` registries out of those that each cluster wants. `left` is the first one that did

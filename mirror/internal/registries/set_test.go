@@ -9,6 +9,7 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
@@ -56,6 +57,31 @@ func TestNamedRegistriesAreBounded(t *testing.T) {
 	}
 	if len(ups.byName) != maxNamed+1 {
 		t.Errorf("%d registries are served, want %d and the configured one", len(ups.byName), maxNamed)
+	}
+}
+
+// TestDraftsHaveTheirOwnLimit: drafts and registries do not take each other's places.
+func TestDraftsHaveTheirOwnLimit(t *testing.T) {
+	var names []string
+	for i := range maxDrafts {
+		names = append(names, fmt.Sprintf("d%03d.%s", i, draft.ServerName))
+	}
+	for i := range maxNamed {
+		names = append(names, fmt.Sprintf("r%03d.example.com", i))
+	}
+	ups := newTestSet(t, "reg.example.com")
+	if err := ups.SetNamed(map[string][]string{"a": names}, false); err != nil {
+		t.Fatal(err)
+	}
+	extra := "extra." + draft.ServerName
+	err := ups.SetNamed(map[string][]string{"a": append([]string{extra}, names...)}, false)
+	if err == nil || !strings.Contains(err.Error(), extra) {
+		t.Errorf("one draft too many: %v", err)
+	}
+	for _, name := range names {
+		if _, err := ups.Find(name); err != nil {
+			t.Error(err)
+		}
 	}
 }
 
