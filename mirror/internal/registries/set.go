@@ -254,11 +254,15 @@ func (u *Set) open(cfg Upstream) *Client {
 		Least: 1, Most: u.cfg.Parallel, Total: max(u.cfg.Parallel, min(4*u.cfg.Parallel, 64)), Far: readahead.FarStreams,
 	}
 	limit, noRole, hasLogin := cfg.limiter(), new(sync.Map), new(atomic.Bool)
+	live := &u.live
+	if draft.Is(cfg.Name) { // all drafts have the controller's address, and one silent source must not fail the others
+		live = new(registry.Liveness)
+	}
 	open := func(retry registry.Retry) *Client {
 		return &Client{
 			cfg: cfg, retry: retry, stall: u.cfg.Stall, Limit: limit, Slots: make(chan struct{}, 2*limits.Total),
 			Streams: readahead.NewTuner(limits), clients: map[Repository]*registry.Repository{},
-			logins: u.cfg.Logins, acr: u.cfg.ACR, noRole: noRole, hasLogin: hasLogin, live: &u.live,
+			logins: u.cfg.Logins, acr: u.cfg.ACR, noRole: noRole, hasLogin: hasLogin, live: live,
 			DirectSlots: make(chan struct{}, maxDirectReads),
 		}
 	}

@@ -1,16 +1,23 @@
 package registries
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/opencontainers/go-digest"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/testkit/tier"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 )
 
@@ -82,6 +89,40 @@ func TestDraftsHaveTheirOwnLimit(t *testing.T) {
 		if _, err := ups.Find(name); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+// TestSilentDraftFailsNoOther: the controller does not count as silent because one of its sources is.
+func TestSilentDraftFailsNoOther(t *testing.T) {
+	tier.Slow(t)
+	t.Parallel()
+	controller := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.Contains(r.URL.Path, "/silent/") {
+			<-r.Context().Done()
+		}
+		w.Header().Set("Content-Length", "1")
+	}))
+	defer controller.Close()
+	ups := newTestSet(t, "reg.example.com")
+	ups.cfg.Drafts = &Upstream{Registry: controller.Listener.Addr().String(), PlainHTTP: true}
+	silent, other := "silent."+draft.ServerName, "other."+draft.ServerName
+	if err := ups.SetNamed(map[string][]string{"a": {silent, other}}, false); err != nil {
+		t.Fatal(err)
+	}
+	ask := func(ctx context.Context, host string) error {
+		up, err := ups.Find(host)
+		if err == nil {
+			_, err = up.StatBlob(ctx, Repository{Upstream: host, Name: "files"}, digest.FromString("x"))
+		}
+		return err
+	}
+	limited, cancel := context.WithTimeout(t.Context(), 9*time.Second) // a host counts as silent after 8 s
+	defer cancel()
+	if err := ask(limited, silent); err == nil {
+		t.Fatal("the silent source has answered")
+	}
+	if err := ask(wait.Context(t), other); err != nil {
+		t.Error(err)
 	}
 }
 
