@@ -12,7 +12,8 @@
 //
 // The disk is a cache. A blob for which it has no room passes through a window, which holds only the part that nodes
 // are reading. Requests outside the window are forwarded to upstream. All blobs that are not on the disk pass
-// in this way while it fails, and small files then stay in memory. The large files of a draft always pass through memory.
+// in this way while it fails, and small files then stay in memory. The large files of a draft pass through memory,
+// unless other models have all of it.
 //
 // A request names its upstream by containerd's query parameter ns. The mirror reads only from configured registries,
 // and from those that the ModelReplicas of its clusters name.

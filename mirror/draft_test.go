@@ -4,19 +4,27 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/opencontainers/go-digest"
+
 	"github.com/shoal-project/shoal/internal/draft"
+	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// newDraftRig is newRig with a registry that stands for the controller.
+// The hosts of two drafts.
+const draftHost, otherDraftHost = "id." + draft.ServerName, "other." + draft.ServerName
+
+// newDraftRig is newRig with a registry that stands for the controller. Requests are for draftHost.
 func newDraftRig(t *testing.T, memory int64) *rig {
 	t.Helper()
-	host, tracker := "id."+draft.ServerName, make(fakeTracker)
+	tracker := make(fakeTracker)
 	r := newRig(t, func(c *Config) {
-		c.Tracker, c.Reach, c.Upstreams, c.DraftMemory = tracker, map[string]Upstream{host: c.Upstreams[0]}, nil, memory
+		c.Reach = map[string]Upstream{draftHost: c.Upstreams[0], otherDraftHost: c.Upstreams[0]}
+		c.Tracker, c.Upstreams, c.DraftMemory = tracker, nil, memory
 	})
-	tracker.reply(t, wire.DesiredReply{Registries: map[string][]string{"": {host}}})
-	r.query = "?ns=" + host
+	tracker.reply(t, wire.DesiredReply{Registries: map[string][]string{"": {draftHost, otherDraftHost}}})
+	r.query = "?ns=" + draftHost
 	return r
 }
 
@@ -41,6 +49,69 @@ func TestDraftsPassThroughMemory(t *testing.T) {
 				})
 			}
 			if group.Wait(); len(r.mirror.store.Blobs()) != tc.stored {
+				t.Errorf("the disk has %+v", r.mirror.store.Blobs())
+			}
+		})
+	}
+}
+
+// describe asks for the hashes of segment i of a file of draftHost, and compares them.
+func (r *rig) describe(d digest.Digest, blob []byte, i int) {
+	r.t.Helper()
+	list, err := r.mirror.Segments(wait.Context(r.t), Repository{Upstream: draftHost, Name: repoName}, d, i)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	off, n := model.SegmentSpan(i, int64(len(blob)))
+	var hasher model.PieceHasher
+	hasher.Write(blob[off : off+n])
+	if _, root := hasher.Sum(); list.Segments[0].Root != root {
+		r.t.Errorf("segment %d has a wrong root", i)
+	}
+}
+
+// readSegments reads the segments from first to end-1 as a node does: the hashes of each, and then its bytes.
+func (r *rig) readSegments(d digest.Digest, blob []byte, first, end int) {
+	r.t.Helper()
+	for i := first; i < end; i++ {
+		r.describe(d, blob, i)
+		off, n := model.SegmentSpan(i, int64(len(blob)))
+		r.readAsNodes(d, blob, int(off), int(off+n))
+	}
+}
+
+// finishDraft reads the segments from `first` on, and asks for the confirmation.
+func (r *rig) finishDraft(d digest.Digest, blob []byte, first int) {
+	r.t.Helper()
+	r.readSegments(d, blob, first, model.NumSegments(int64(len(blob))))
+	if !r.confirmed(d) {
+		r.t.Error("the blob is not confirmed")
+	}
+}
+
+// occupyMemory opens a file of otherDraftHost, which keeps its window until the test ends.
+func (r *rig) occupyMemory() {
+	r.t.Helper()
+	d, _ := r.push(17 * mib)
+	b, err := r.mirror.Blob(wait.Context(r.t), Repository{Upstream: otherDraftHost, Name: repoName}, d)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.t.Cleanup(b.Close)
+}
+
+// TestDraftWaitsForNoOtherModel: a file arrives from one copy while another model keeps its window.
+func TestDraftWaitsForNoOtherModel(t *testing.T) {
+	for name, tc := range map[string]struct {
+		memory int64
+		stored int
+	}{"two short windows": {16 * mib, 0}, "no memory is left": {8 * mib, 1}} {
+		t.Run(name, func(t *testing.T) {
+			r := newDraftRig(t, tc.memory)
+			r.occupyMemory()
+			d, blob := r.push(21*mib + 123)
+			r.finishDraft(d, blob, 0)
+			if r.sentAtMost(d, len(blob)); len(r.mirror.store.Blobs()) != tc.stored {
 				t.Errorf("the disk has %+v", r.mirror.store.Blobs())
 			}
 		})

@@ -82,7 +82,8 @@ type Config struct {
 	Reach map[string]Upstream
 	// Drafts is the controller that serves the drafts of models, or nil. Only Registry, PlainHTTP, TLS and OwnTLS are used.
 	Drafts *Upstream
-	// DraftMemory is how many bytes of drafts may be in memory. A file needs up to 1 GiB. If that is more, it is stored.
+	// DraftMemory is how many bytes of drafts may be in memory. Models share it. A file takes up to 1 GiB, and needs half
+	// of that. If other models leave too little, the file is stored.
 	DraftMemory int64
 	// Identify returns who sent a request (certs.From). If it is nil, the mirror serves everyone, which is meant for
 	// trying Shoal out.

@@ -83,7 +83,7 @@ type Cache struct {
 	unstored      *recent.Map[store.Key, struct{}] // see unstoredFor
 	partialHashes *recent.Map[store.Key, *partialHash]
 	windowMemory  *semaphore.Weighted
-	draftMemory   *semaphore.Weighted
+	draftMemory   *draftMemory
 	fullness      fullness
 
 	mu    sync.Mutex
@@ -103,7 +103,7 @@ func New(cfg Config) *Cache {
 		segments:      segments,
 		meters:        byRepository,
 		windowMemory:  semaphore.NewWeighted(windowMemory),
-		draftMemory:   semaphore.NewWeighted(cfg.DraftMemory),
+		draftMemory:   newDraftMemory(cfg.DraftMemory),
 	}
 }
 

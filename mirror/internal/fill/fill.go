@@ -102,6 +102,7 @@ func (c *Cache) runFill(ctx context.Context, f *fill) {
 	} else if err := f.window.end(cmp.Or(err, ErrWindowUnused)); err != nil {
 		c.log.WarnContext(ctx, "cannot close a window", slog.String("digest", f.key.Digest.String()), slog.Any("error", err))
 	}
+	c.draftMemory.release(f)
 	c.leaveFill(f)
 }
 
@@ -213,8 +214,10 @@ func (c *Cache) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blob
 	if err != nil {
 		return nil, info, err
 	}
-	if sizeOnDisk < 0 && c.draftWindowSize(f.repo, info.Size) > 0 {
-		return nil, info, store.ErrNoSpace
+	if sizeOnDisk < 0 {
+		if passes, err := c.reserveDraftMemory(ctx, f, info.Size); passes || err != nil {
+			return nil, info, cmp.Or(err, store.ErrNoSpace)
+		}
 	}
 	if sizeOnDisk >= 0 && sizeOnDisk != info.Size { // upstream was wrong now or before
 		if err := c.store.RemoveBlob(f.key); err != nil && !errors.Is(err, store.ErrNotFound) {

@@ -256,8 +256,7 @@ func (w *window) readBuffer(buf []byte, off int64) (int, error) {
 func (w *window) noteDelivered(off, end int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.plan.delivered.add(off, end)
-	w.plan.sent += end - off
+	w.plan.noteDelivered(off, end)
 	w.changedLocked()
 }
 

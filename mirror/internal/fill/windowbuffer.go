@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
@@ -27,8 +25,8 @@ const (
 // createWindow returns a window for a blob: on the disk if possible, otherwise in memory. The error may be a *fullError
 // or a *cachedisk.Error.
 func (c *Cache) createWindow(ctx context.Context, f *fill, info registries.BlobInfo) (*window, error) {
-	if capacity := c.draftWindowSize(f.repo, info.Size); capacity > 0 {
-		return c.createDraftWindow(ctx, f, info, capacity)
+	if capacity := c.draftMemory.reservedFor(f); capacity > 0 {
+		return c.createDraftWindow(info, capacity)
 	}
 	w := &window{hasRanges: info.Ranges}
 	scratch, capacity, err := c.createScratch(ctx, f.key, info.Size)
@@ -43,7 +41,10 @@ func (c *Cache) createWindow(ctx context.Context, f *fill, info registries.BlobI
 			c.fullness.noteRefusal(time.Now())
 			return nil, cmp.Or(c.health.Err(), c.fullError())
 		}
-		w.buffer = &memoryBuffer{budget: c.windowMemory, bytes: make([]byte, w.capacity)}
+		w.buffer = &memoryBuffer{bytes: make([]byte, w.capacity), free: func([]byte) error {
+			c.windowMemory.Release(w.capacity)
+			return nil
+		}}
 	}
 	w.plan = newWindowPlan(info.Size, w.capacity, c.cfg.RangeSize)
 	return w, nil
@@ -80,8 +81,7 @@ func windowSize(blob, room int64) int64 {
 
 // memoryBuffer is a windowBuffer in memory.
 type memoryBuffer struct {
-	budget *semaphore.Weighted
-	free   func([]byte) error // nil for bytes of Go's heap
+	free func([]byte) error
 
 	mu    sync.RWMutex
 	bytes []byte // nil after Close: a client that hangs must not keep the memory
@@ -111,10 +111,9 @@ func (b *memoryBuffer) WriteAt(p []byte, off int64) (int, error) {
 func (b *memoryBuffer) Close() (err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.free != nil && b.bytes != nil {
+	if b.bytes != nil {
 		err = b.free(b.bytes)
 	}
-	b.budget.Release(int64(len(b.bytes)))
 	b.bytes = nil
 	return err
 }

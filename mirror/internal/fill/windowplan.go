@@ -40,6 +40,7 @@ type windowPlan struct {
 	step     int64 // ranges end at its multiples, so that they do not get short
 	piece    int64 // length of the pieces that nodes ask for
 	repeated bool  // see repeatPieces
+	isShort  bool  // the window holds fewer segments than a node asks for at once
 
 	base, head, next int64
 	running          []*span
@@ -253,6 +254,16 @@ func (p *windowPlan) advance(s *span, n int64) {
 	p.head = p.next
 	for _, other := range p.running {
 		p.head = min(p.head, other.at)
+	}
+}
+
+// noteDelivered records that a client has got the bytes from off to end. In a short window, a node's request for the
+// hashes of a later segment waits for that node itself. Giving up its bytes would make upstream send them twice.
+func (p *windowPlan) noteDelivered(off, end int64) {
+	p.delivered.add(off, end)
+	p.sent += end - off
+	if p.isShort && end > p.base {
+		p.blocked = 0
 	}
 }
 

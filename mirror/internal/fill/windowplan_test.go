@@ -44,8 +44,7 @@ func (s *scene) read(piece int64) (from placement, took time.Duration) {
 			s.fetched, s.hashed = s.fetched+n, s.head
 		}
 		if from == outside || from == inWindow && s.head >= r.end {
-			s.delivered.add(r.off, r.end)
-			s.sent += testPiece
+			s.noteDelivered(r.off, r.end)
 			return from, took
 		}
 		s.tick(windowTick)
@@ -82,6 +81,30 @@ func TestWindowKeepsUndelivered(t *testing.T) {
 		if s.hashing = false; s.fetched != s.size || !s.finished() {
 			t.Errorf("seed %d: %d of %d bytes were fetched; finished: %t", seed, s.fetched, s.size, s.finished())
 		}
+	}
+}
+
+// TestShortWindowWaitsForSlowNode: a node that asks for more segments than the window holds loses no bytes by that. The
+// window moves on only when the node stops.
+func TestShortWindowWaitsForSlowNode(t *testing.T) {
+	s := newScene(true)
+	s.isShort = true
+	s.readAll(t, 1, 12, 0) // piece 0 is not delivered, so the window cannot move
+	s.readAll(t, 15, 16, 0)
+	s.place(s.open(16))
+	pass := func(d time.Duration) {
+		for range d / windowTick {
+			s.tick(windowTick)
+		}
+	}
+	for piece := int64(12); piece < 15; piece++ {
+		pass(patience / 2)
+		if s.readAll(t, piece, piece+1, 0); s.givenUp > s.base {
+			t.Fatalf("at piece %d, the bytes before %d are given up", piece, s.givenUp)
+		}
+	}
+	if pass(patience); s.fetchable() == 0 {
+		t.Error("the window still waits for a node that has stopped")
 	}
 }
 

@@ -173,7 +173,7 @@ func (f *mirrorFlags) mirrorConfig(registries *upstreams.Opener) (cfg mirror.Con
 	return cfg, f.addDrafts(&cfg)
 }
 
-// draftMemory has room for two large files at a time, because one CPU computes the sha256 of each.
+// draftMemory has room for two large files of a model, because one CPU computes the sha256 of each, and for another model.
 const draftMemory = 2 * flagvalue.GiB
 
 func (f *mirrorFlags) addDrafts(cfg *mirror.Config) error {
