@@ -13,7 +13,7 @@
 // The disk is a cache. A blob for which it has no room passes through a window, which holds only the part that nodes
 // are reading. Requests outside the window are forwarded to upstream. All blobs that are not on the disk pass
 // in this way while it fails, and small files then stay in memory. The large files of a draft pass through memory,
-// unless other models have all of it.
+// unless other models have all of it. Their hashes are saved, so that they continue after a restart.
 //
 // A request names its upstream by containerd's query parameter ns. The mirror reads only from configured registries,
 // and from those that the ModelReplicas of its clusters name.

@@ -23,9 +23,15 @@ func newDraftRig(t *testing.T, memory int64) *rig {
 		c.Reach = map[string]Upstream{draftHost: c.Upstreams[0], otherDraftHost: c.Upstreams[0]}
 		c.Tracker, c.Upstreams, c.DraftMemory = tracker, nil, memory
 	})
-	tracker.reply(t, wire.DesiredReply{Registries: map[string][]string{"": {draftHost, otherDraftHost}}})
+	r.nameDrafts(draftHost, otherDraftHost)
 	r.query = "?ns=" + draftHost
 	return r
+}
+
+// nameDrafts sends the mirror a desired set with these hosts.
+func (r *rig) nameDrafts(hosts ...string) {
+	r.t.Helper()
+	r.mirror.cfg.Tracker.(fakeTracker).reply(r.t, wire.DesiredReply{Registries: map[string][]string{"": hosts}})
 }
 
 // TestDraftsPassThroughMemory: three files take turns in the memory for one. Only a mirror with less stores them.
@@ -110,7 +116,19 @@ func TestDraftWaitsForNoOtherModel(t *testing.T) {
 			r := newDraftRig(t, tc.memory)
 			r.occupyMemory()
 			d, blob := r.push(21*mib + 123)
-			r.finishDraft(d, blob, 0)
+			var node sync.WaitGroup
+			incomplete := make(chan struct{}, 3) // more segments than a short window holds
+			for i := range model.NumSegments(int64(len(blob))) {
+				incomplete <- struct{}{}
+				r.describe(d, blob, i)
+				node.Go(func() {
+					r.readSegments(d, blob, i, i+1)
+					<-incomplete
+				})
+			}
+			if node.Wait(); !r.confirmed(d) {
+				t.Error("the blob is not confirmed")
+			}
 			if r.sentAtMost(d, len(blob)); len(r.mirror.store.Blobs()) != tc.stored {
 				t.Errorf("the disk has %+v", r.mirror.store.Blobs())
 			}

@@ -269,6 +269,7 @@ func (m *Mirror) Run(ctx context.Context) error {
 		if err := errors.Join(m.serveDesired(nothing), m.pinDesired(ctx, nothing)); err != nil {
 			return err
 		}
+		m.blobs.RemoveEndedDrafts()
 		m.runner.Run(ctx)
 		return nil
 	}
@@ -281,6 +282,7 @@ func (m *Mirror) Run(ctx context.Context) error {
 // Close waits for the disk, and closes the store. Call it after Run has returned and the last request was answered.
 func (m *Mirror) Close() error {
 	m.blobs.CloseIdle()
+	m.blobs.FlushDrafts()
 	m.upstreams.Close()
 	m.desiredWriter.Wait()
 	m.manifestWriter.Wait()

@@ -35,6 +35,7 @@ func (m *Mirror) followTracker(ctx context.Context) {
 		Apply: func(set wire.DesiredReply, _ bool) error {
 			// Nodes can read the images at once. Pinning their blobs takes longer, because it reads all manifests.
 			err := errors.Join(m.serveDesired(set), m.pinDesired(ctx, set))
+			m.blobs.RemoveEndedDrafts()
 			if ended := m.prefetched.takeEnded(set.Unfinished, time.Now()); len(ended) > 0 {
 				err = errors.Join(err, m.blobs.Drop(ctx, ended)) // those of a finished model are pinned
 			}

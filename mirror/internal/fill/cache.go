@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"path/filepath"
 	"sync"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -74,6 +75,7 @@ type Cache struct {
 	health   *cachedisk.Health
 	buffers  buffers
 	segments *lru.Cache[segmentKey, model.Segment]
+	records  *records // the progress of drafts
 	rechecks *rechecks
 	load     load
 	meters   *lru.Cache[string, *meters] // by HOST/REPOSITORY
@@ -102,6 +104,7 @@ func New(cfg Config) *Cache {
 		health:        cmp.Or(cfg.Health, new(cachedisk.Health)),
 		segments:      segments,
 		meters:        byRepository,
+		records:       &records{dir: filepath.Join(cfg.Dir, "drafts"), log: cfg.Logger, runner: cfg.Runner, ignored: map[recordFile]bool{}},
 		windowMemory:  semaphore.NewWeighted(windowMemory),
 		draftMemory:   newDraftMemory(cfg.DraftMemory),
 	}

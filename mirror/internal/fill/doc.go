@@ -15,6 +15,7 @@
 //	diskfailure.go                what follows an error of the disk
 //	passing.go, window*.go        passing blobs; windowplan.go has the rules
 //	draft.go, draftmemory.go      the files of drafts, which pass through memory, and how models share it
+//	draftprogress.go, records.go  what a restart keeps of those files
 //	confirm.go, recheck.go        whether upstream has a blob, and whether the copy is intact
 //	postpone.go                   when the sha256 of a stored blob waits
 //	segments.go                   piece hashes for blobs of ordinary images

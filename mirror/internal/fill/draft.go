@@ -71,7 +71,7 @@ func (c *Cache) passedSegments(ctx context.Context, repo registries.Repository, 
 		return model.SegmentList{}, err
 	}
 	for len(out.Segments) < maxSegments {
-		s, ok := c.segments.Get(segmentKey{up.BlobKey(d), from + len(out.Segments)})
+		s, ok := c.knownSegment(up.BlobKey(d), out.Size, from+len(out.Segments))
 		if !ok {
 			break
 		}

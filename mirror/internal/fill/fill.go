@@ -215,7 +215,8 @@ func (c *Cache) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blob
 		return nil, info, err
 	}
 	if sizeOnDisk < 0 {
-		if passes, err := c.reserveDraftMemory(ctx, f, info.Size); passes || err != nil {
+		reserved, err := c.reserveDraftMemory(ctx, f, info.Size)
+		if err != nil || reserved || c.hasPassed(f.key) {
 			return nil, info, cmp.Or(err, store.ErrNoSpace)
 		}
 	}

@@ -45,11 +45,12 @@ func (c *Cache) passBlob(ctx context.Context, f *fill, info registries.BlobInfo)
 	if !fresh || h.n > info.Size {
 		h = newPartialHash()
 	}
-	w.plan.hashed, w.plan.repeated = h.n, c.isUnstored(f.key)
 	if !c.isConfirmed(up, f.repo.Upstream, f.key.Digest) { // hashing it now saves ConfirmBlob a second copy
-		w.plan.moveTo(h.n)
-		w.plan.hashing = true
+		var described int64
+		h, described = c.resumeHash(f.key, info.Size, h)
+		w.plan.beginHash(h.n, described)
 	}
+	w.plan.hashed, w.plan.repeated = h.n, c.isUnstored(f.key)
 	c.metrics.Fills.Inc()
 	c.log.InfoContext(ctx, "blob passes through without being stored", slog.String("digest", f.key.Digest.String()),
 		slog.Int64("bytes", info.Size), slog.Int64("window", w.capacity), slog.Bool("memory", !w.onDisk))
@@ -62,7 +63,9 @@ func (c *Cache) passBlob(ctx context.Context, f *fill, info registries.BlobInfo)
 	group.Go(func() error { return c.verifyPassing(ctx, f, h) })
 	group.Go(func() error { return c.tickWindow(ctx, f) })
 	err = group.Wait()
-	if h.n > 0 && h.n < info.Size {
+	if errors.Is(context.Cause(ctx), registries.ErrWrongBytes) {
+		c.forgetProgress(f.key)
+	} else if h.n > 0 && h.n < info.Size {
 		c.partialHashes.Put(f.key, h, time.Now())
 	}
 	if errors.Is(err, ErrWindowUnused) {
@@ -75,7 +78,7 @@ func (c *Cache) passBlob(ctx context.Context, f *fill, info registries.BlobInfo)
 func (c *Cache) verifyPassing(ctx context.Context, f *fill, h *partialHash) error {
 	buf := c.buffers.get()
 	defer c.buffers.put(buf)
-	got, err := f.window.runHash(ctx, h, buf)
+	got, err := f.window.runHash(ctx, h, buf, func() { c.saveHash(f, h) })
 	if err != nil {
 		return err
 	}

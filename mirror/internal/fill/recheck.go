@@ -102,7 +102,7 @@ func (c *Cache) distrustPassing(key store.Key) {
 	if f != nil && f.openedWindow() != nil {
 		f.window.distrust()
 		c.forgetSegments(key)
-	} else if c.isUnstored(key) {
+	} else if c.isUnstored(key) || c.records.exists(recordFile{key, segmentRecords}) {
 		c.forgetSegments(key)
 	}
 }

@@ -21,7 +21,7 @@ const (
 	// maxSegments is the maximum number of segments in an answer.
 	maxSegments = 8
 	// cachedSegments is how many segments' hashes stay in memory. For large blobs, 64 MiB are enough for the hashes
-	// of 1 TiB. Evicted hashes are recomputed from disk, but those of a draft from its source.
+	// of 1 TiB. Evicted hashes are recomputed from disk. Those of a draft are saved there.
 	cachedSegments = 4096
 )
 
@@ -36,6 +36,9 @@ func (c *Cache) forgetSegments(blob store.Key) {
 		if key.blob == blob {
 			c.segments.Remove(key)
 		}
+	}
+	if draft.Is(blob.Scope) {
+		c.records.remove(recordFile{blob, segmentRecords})
 	}
 }
 
@@ -97,7 +100,7 @@ func (c *Cache) Received(repo registries.Repository, d digest.Digest, off int64)
 // segment returns the hashes of a segment. It computes them as the bytes arrive. Concurrent callers share the work.
 func (c *Cache) segment(ctx context.Context, blob *Blob, i int) (model.Segment, error) {
 	key := segmentKey{blob.fill.key, i}
-	if s, ok := c.segments.Get(key); ok {
+	if s, ok := c.knownSegment(key.blob, blob.Size(), i); ok {
 		return s, nil
 	}
 	off, n := model.SegmentSpan(i, blob.Size())
@@ -119,6 +122,7 @@ func (c *Cache) segment(ctx context.Context, blob *Blob, i int) (model.Segment, 
 		hashes, root := hasher.Sum()
 		s := model.Segment{Root: root, Hashes: hashes}
 		c.segments.ContainsOrAdd(key, s)
+		c.saveSegment(blob.fill, i, s)
 		return s, nil
 	})
 	if err != nil {

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
+
+	"github.com/shoal-project/shoal/model"
 )
 
 const (
@@ -25,8 +27,9 @@ type partialHash struct {
 func newPartialHash() *partialHash { return &partialHash{sum: sha256.New()} }
 
 // runHash adds the bytes of the window to h as they arrive, whenever the plan asks for that. It returns the digest of the
-// whole blob.
-func (w *window) runHash(ctx context.Context, h *partialHash, buf []byte) (digest.Digest, error) {
+// whole blob. It calls `added` after each step, and a step ends where a segment does.
+func (w *window) runHash(ctx context.Context, h *partialHash, buf []byte, added func()) (digest.Digest, error) {
+	segment := model.SegmentLength(w.plan.size)
 	for {
 		w.mu.Lock()
 		p := w.plan
@@ -41,12 +44,13 @@ func (w *window) runHash(ctx context.Context, h *partialHash, buf []byte) (diges
 		if done {
 			return digest.NewDigest(digest.SHA256, h.sum), nil
 		}
-		got, err := w.readBuffer(buf[:min(n, int64(len(buf)))], h.n)
+		got, err := w.readBuffer(buf[:min(n, int64(len(buf)), segment-h.n%segment)], h.n)
 		if err != nil {
 			return "", err
 		}
 		h.sum.Write(buf[:got])
 		h.n += int64(got)
+		added()
 	}
 }
 

@@ -182,6 +182,16 @@ func (p *windowPlan) moveTo(off int64) {
 // endMove is called when no range runs any more.
 func (p *windowPlan) endMove() { p.moving, p.running = false, nil }
 
+// beginHash makes the window begin at off, where the sha256 continues. Nodes may have any of the bytes before `described`
+// from an earlier window, so this one reads them at once, and does not wait until they are delivered.
+func (p *windowPlan) beginHash(off, described int64) {
+	p.moveTo(off)
+	p.hashing = true
+	if described > off {
+		p.advanceTo(described)
+	}
+}
+
 // finishHash is called for a client that waits for the sha256. If no reader takes the window to the blob's end, the
 // window goes there by itself. finishHash reports whether it has changed the plan.
 func (p *windowPlan) finishHash() bool {
