@@ -59,7 +59,12 @@ func TestDraftContinuesAfterKill(t *testing.T) {
 	for name, tc := range map[string]struct {
 		had        int // segments
 		isOccupied bool
-	}{"early": {1, false}, "late": {7, false}, "another model has taken the memory": {7, true}} {
+	}{
+		"early":                              {1, false},
+		"in the middle":                      {5, false},
+		"the window has reached the end":     {7, false},
+		"another model has taken the memory": {5, true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			r := newDraftRig(t, 2*draftWindow)
 			d, blob := r.push(draftSize)
