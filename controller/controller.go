@@ -7,6 +7,7 @@ package controller
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"log/slog"
 	"maps"
@@ -73,6 +74,8 @@ type Config struct {
 	CompileCaches CompileCaches
 	// MirrorPods are the mirrors in Namespace. One whose node is lost is replaced.
 	MirrorPods []string
+	// NodeTLS is for reading the files of drafts from this cluster's peers. nil means plain HTTP.
+	NodeTLS *tls.Config
 
 	// Authority issues the certificates of this cluster, and the caller runs it. It is nil if
 	// people issue them. Packing Jobs and the built-in registry need it.

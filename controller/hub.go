@@ -17,9 +17,11 @@ import (
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/hub"
 	"github.com/shoal-project/shoal/controller/internal/modelmetrics"
+	"github.com/shoal-project/shoal/controller/internal/nodefiles"
 	"github.com/shoal-project/shoal/controller/internal/nodeserver"
 	"github.com/shoal-project/shoal/controller/internal/registrypod"
 	"github.com/shoal-project/shoal/controller/internal/relay"
+	"github.com/shoal-project/shoal/controller/member"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
@@ -65,6 +67,12 @@ func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeserver
 	models := cfg.Hub.Models
 	models.Namespace, models.Fleet, models.UndoTime = cfg.Namespace, cfg.ByName.Registry, cfg.ByName.UndoTime
 	models.Region, models.Drafts = cfg.Hub.Region, draftsOf(cfg, drafts)
+	models.Endpoints = append([]string{cfg.ByName.HuggingFace, cfg.ByName.ModelScope}, cfg.ByName.Endpoints...)
+	if cfg.Member != nil {
+		models.HasWaitingPod = func(ctx context.Context, md *v1alpha1.ModelDistribution) bool {
+			return member.HasWaitingPod(ctx, mgr.GetClient(), md)
+		}
+	}
 	if cfg.Hub.BuiltIn != nil {
 		models.BuiltIn, err = addBuiltIn(mgr, cfg)
 		if err != nil {
@@ -104,7 +112,8 @@ func draftsOf(cfg Config, server *relay.Relay) hub.Drafts {
 	case !cfg.Member.PreferNodes:
 		return hub.Drafts{Off: "steering is off, so no node is chosen before the Pod has its claim"}
 	default:
-		return hub.Drafts{Relay: server, Endpoints: append([]string{p.HuggingFace, p.ModelScope}, p.Endpoints...)}
+		nodes := &nodefiles.Reader{Tracker: cfg.Member.Tracker, TLS: cfg.NodeTLS}
+		return hub.Drafts{Relay: server, OpenOnNode: nodes.Open}
 	}
 }
 

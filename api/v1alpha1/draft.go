@@ -20,7 +20,7 @@ type DraftStatus struct {
 	// Why Pods wait for the packing instead.
 	// +optional
 	NotUsed string `json:"notUsed,omitempty"`
-	// Whether the cluster could not fetch the draft. The hub makes no further one for this packing.
+	// Whether the hub makes no further draft for this packing, because a file was wrong or most are packed.
 	// +optional
 	GivenUp bool `json:"givenUp,omitempty"`
 }

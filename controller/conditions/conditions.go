@@ -29,6 +29,10 @@ const (
 	ReasonWaiting = "Waiting"
 	// ReasonInProgress: it is being done.
 	ReasonInProgress = "InProgress"
+	// ReasonQueued: the work waits until that for other models has ended.
+	ReasonQueued = "Queued"
+	// ReasonSourcePauses: the source limits its rate or fails, and Shoal waits before it asks again.
+	ReasonSourcePauses = "SourcePauses"
 	// ReasonIncomplete: an earlier condition is not true yet, or a cluster is not ready yet.
 	ReasonIncomplete = "Incomplete"
 	// ReasonPaused: spec.paused is true.
@@ -83,7 +87,7 @@ const (
 func NeedsAction(reason string) bool {
 	switch reason {
 	case ReasonTrackerUnreachable, ReasonWaiting, ReasonInProgress, ReasonPaused, ReasonIncomplete, ReasonNoClusters, ReasonClusterUnreachable,
-		ReasonDeleting, ReasonInUse, ReasonNotRequired, ReasonIdle, ReasonRefreshing:
+		ReasonDeleting, ReasonInUse, ReasonNotRequired, ReasonIdle, ReasonRefreshing, ReasonQueued, ReasonSourcePauses:
 		return false
 	}
 	return !LacksNodes(reason)

@@ -80,7 +80,7 @@ func draftNote(d *v1alpha1.DraftStatus) string {
 	case d == nil:
 		return ""
 	case d.Digest != "":
-		return "Its Pods do not wait for the packing, because their nodes fetch a draft from the source. The packing yields to that."
+		return "Its Pods do not wait for the packing, because their nodes fetch a draft from the source. The packing takes the files from there."
 	}
 	return sentence("Its Pods wait for the packing. There is no draft, because " + d.NotUsed)
 }

@@ -225,7 +225,7 @@ func (r packRun) beginName(ctx context.Context) (packResult, error) {
 // sibling, or nil.
 func (r packRun) findRecord(ctx context.Context) (found *record.Record, err error) {
 	found = record.Annotated(r.md)
-	if found == nil {
+	if isAway := r.o.builtIn.isTarget && !r.o.builtIn.answers; found == nil && !isAway { // see knowsRecord
 		found, err = r.recordOfLostCluster(ctx, r.md)
 	}
 	if found == nil && err == nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/docker/go-units"
 	apimeta "k8s.io/apimachinery/pkg/api/meta"
@@ -14,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 )
@@ -61,9 +63,23 @@ func (w conditionWriter) setSourceResolved() {
 		w.set(kind, false, conditions.ReasonPaused, pausedMessage)
 	case w.o.packing.Err != nil:
 		w.set(kind, false, conditions.ReasonWaiting, "the source has not been read yet: "+conditions.OneLine(w.o.packing.Err))
+	case w.setDelay(kind):
 	default:
 		w.set(kind, false, conditions.ReasonInProgress, cmp.Or(w.o.packing.Progress.WaitsFor, "the files of the source are being listed"))
 	}
+}
+
+// setDelay reports whether the packing or the draft waits in a queue or for its source, and then says so.
+func (w conditionWriter) setDelay(kind string) bool {
+	switch p := w.o.packing; {
+	case p.Queue != "":
+		w.set(kind, false, conditions.ReasonQueued, p.Queue)
+	case p.Progress.Pause != "":
+		w.set(kind, false, conditions.ReasonSourcePauses, p.Progress.Pause)
+	default:
+		return false
+	}
+	return true
 }
 
 // sourceReason returns the condition's reason for an error of the source.
@@ -87,7 +103,8 @@ func (w conditionWriter) setPackaged() {
 		w.set(kind, true, conditions.ReasonDone, "the image is "+w.o.packed.String())
 	case w.md.Spec.Paused:
 		w.set(kind, false, conditions.ReasonPaused, pausedMessage)
-	case p.Running && p.Progress.WaitsFor != "" && w.o.ownsInFleet:
+	case w.setDelay(kind):
+	case p.Running && p.Progress.WaitsFor != "" && p.Progress.Total > 0:
 		w.set(kind, false, conditions.ReasonInProgress, p.Progress.WaitsFor)
 	case p.Running && p.Progress.Total > 0:
 		done, total := float64(p.Progress.Done+p.Progress.Reused), float64(p.Progress.Total)
@@ -96,6 +113,9 @@ func (w conditionWriter) setPackaged() {
 		message := conditions.OneLine(p.Err)
 		if !p.Running && !p.Next.IsZero() {
 			message += "; Shoal tries again"
+		}
+		if !p.Running && packing.IsWrongAtSource(p.Err) {
+			message += " at " + p.Next.UTC().Format(time.RFC3339)
 		}
 		w.set(kind, false, conditions.ReasonFailed, message)
 	default:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/opencontainers/go-digest"
@@ -11,16 +12,19 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/internal/relay"
+	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/draft"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 // A draft lets nodes fetch a model from its source while it is packed (ADR 53):
 //
 //  1. An operation lists and checks the source. The packing waits for its first try.
 //  2. The status records the commit. Only then does the cluster get a ModelReplica with the draft.
-//  3. The packing reads the same commit, and yields to the draft.
+//  3. The packing waits until a node has the draft, and takes the files from there. If no node fetches it, the
+//     packing reads the same commit from the source.
 //  4. When the image is there and no node is fetching the draft, the ModelReplica is replaced (member/handover.go).
 //
 // draftplan.go has the decisions. This file has the work.
@@ -30,8 +34,8 @@ type Drafts struct {
 	// Relay serves them. If it is nil, Off says why.
 	Relay *relay.Relay
 	Off   string
-	// Endpoints are those that the operator has named, besides the model hubs' own.
-	Endpoints []string
+	// OpenOnNode reads a file of a draft from a node that has it. It is set with Relay.
+	OpenOnNode func(ctx context.Context, reference, path string, offset, size int64) (io.ReadCloser, error)
 }
 
 const (
@@ -39,7 +43,7 @@ const (
 	// draftTime limits step 1, so that a draft never delays the packing for long.
 	draftTime = time.Minute
 	// parallelDrafts limits the sources that are listed at once.
-	parallelDrafts = 8
+	parallelDrafts = 32
 )
 
 // draftResult is the result of the operation. It has either draft or unsuited.
@@ -51,25 +55,61 @@ type draftResult struct {
 	isPresent bool
 }
 
+// observeDraft sets o.draft, and what follows from it for the packing and the clusters.
+func (h *reconciler) observeDraft(ctx context.Context, md *v1alpha1.ModelDistribution, o *observed) {
+	d := observedDraft{applies: modeluse.IsGenerated(md), making: h.drafts.state(operationKey{md.UID, draftOperation})}
+	if !d.applies {
+		return
+	}
+	d.made, _ = d.making.Result.(draftResult)
+	if md.Status.Draft != nil {
+		d.saved = *md.Status.Draft
+	}
+	if h.cfg.Drafts.Relay != nil {
+		d.traffic = h.cfg.Drafts.Relay.Traffic(string(md.UID))
+	}
+	if d.whyNot = h.whyNoDraft(md, *o); d.whyNot == "" && d.saved.Digest != "" {
+		id := draft.ID(string(h.packer.Catalog.RepositoryOf(&md.Spec.ModelSource)), d.saved.Revision)
+		d.reference = draft.Reference(id, digest.Digest(d.saved.Digest))
+	}
+	d.asksRegistry = d.saved.Digest == "" && o.builtIn.answers
+	d.mayStart = d.saved.Digest != "" || o.builtIn.answers || d.whyNot == "" && h.knowsRecord(ctx, md, o.builtIn)
+	o.draft = d
+	o.decideDraft(md)
+	if size, ok := errors.AsType[*packing.SizeError](d.making.Err); ok && o.draft.isWanted && !o.builtIn.answers {
+		o.neededBytes = size.Bytes
+	}
+}
+
+// knowsRecord reports whether a draft can do without the registry. That may have the commit which a lost cluster has
+// given its Pods. Such an image gets a RetainedImage when the registry first answers.
+func (h *reconciler) knowsRecord(ctx context.Context, md *v1alpha1.ModelDistribution, b observedBuiltIn) bool {
+	if mayBeStarting := b.run == "" && !b.lost && !b.storage.NodeAway; mayBeStarting {
+		return false
+	}
+	images, err := h.retainedAs(ctx, h.client, retained.ImageName(md))
+	return md.Status.Recorded != nil || record.Annotated(md) != nil || err == nil && len(images) == 0
+}
+
 // startDrafting runs step 1, and offers its result for as long as the cluster may need it.
 func (h *reconciler) startDrafting(md *v1alpha1.ModelDistribution, o observed) {
 	d := o.draft
 	h.drafts.cancelUnwanted(md.UID, func(string) bool { return d.isWanted || d.isKept })
-	if needsNoRegistry := d.saved.Digest != ""; d.isWanted && (needsNoRegistry || o.builtIn.answers) {
+	switch offers := h.cfg.Drafts.Relay; {
+	case offers == nil:
+	case (d.isWanted || d.isKept) && (d.made.draft != nil || d.making.Running):
+		offers.Renew(string(md.UID))
+	default:
+		offers.Withdraw(string(md.UID))
+	}
+	if d.isWanted && d.mayStart {
 		work := func(ctx context.Context, _ func(packing.Progress)) (any, error) {
 			ctx, cancel := context.WithTimeout(ctx, draftTime)
 			defer cancel()
-			return packRun{reconciler: h, md: md.DeepCopy(), o: o}.makeDraft(ctx)
+			return h.newPackRun(md, o, 0, nil).makeDraft(ctx)
 		}
 		input := fmt.Sprint(packInput(&md.Spec), md.Status.Recorded)
 		h.drafts.ensureStarted(operationKey{md.UID, draftOperation}, input, h.rereadSecretsOnError(md.Namespace, work))
-	}
-	switch offers := h.cfg.Drafts.Relay; {
-	case offers == nil:
-	case d.made.draft != nil && (d.isWanted || d.isKept):
-		offers.Offer(string(md.UID), d.made.draft)
-	default:
-		offers.Withdraw(string(md.UID))
 	}
 }
 
@@ -85,11 +125,15 @@ func (r packRun) makeDraft(ctx context.Context) (draftResult, error) {
 	} else if found, err := r.findRecord(ctx); found != nil || err != nil {
 		return draftResult{unsuited: "its record is being read"}, err // status.recorded then starts another run
 	}
-	if r.cfg.Drafts.Relay.IsFull(string(r.md.UID)) {
-		return draftResult{unsuited: "too many other models have one"}, nil
+	offers := r.cfg.Drafts.Relay
+	if offers.IsFull(string(r.md.UID)) {
+		return draftResult{}, relay.ErrFull
 	}
 	task := r.task()
-	made, commit, err := r.packer.Draft(ctx, task, r.o.draft.saved.Digest != "")
+	made, commit, err := r.packer.Draft(ctx, task, r.o.draft.asksRegistry)
+	if err == nil {
+		err = offers.Offer(string(r.md.UID), made)
+	}
 	if unsuited, ok := errors.AsType[relay.Unsuited](err); ok {
 		return draftResult{unsuited: string(unsuited)}, nil
 	}
@@ -127,7 +171,7 @@ func (r packRun) packDrafted(ctx context.Context, drafted v1alpha1.PackedImage) 
 	if !errors.Is(r.packer.CheckRevision(ctx, r.task(), drafted), packing.ErrSourceDiffers) {
 		return result, err
 	}
-	present, commit, err := r.packer.Draft(ctx, r.task(), true)
+	present, commit, err := r.packer.Draft(ctx, r.task(), false)
 	if _, isUnsuited := errors.AsType[relay.Unsuited](err); err != nil && !isUnsuited {
 		return packResult{}, &sources.Error{Err: err}
 	}
@@ -137,12 +181,4 @@ func (r packRun) packDrafted(ctx context.Context, drafted v1alpha1.PackedImage) 
 	pinned.md.Spec.ModelSource = *r.md.Spec.ModelSource.DeepCopy()
 	record.Pin(&pinned.md.Spec.ModelSource, commit)
 	return pinned.packPresent(ctx)
-}
-
-// draftReference returns the name under which nodes fetch the draft in md's status, or "".
-func draftReference(md *v1alpha1.ModelDistribution, o observed) string {
-	if md.Status.Draft == nil || md.Status.Draft.Digest == "" {
-		return ""
-	}
-	return draft.Reference(string(md.UID), o.builtIn.location.Repository, digest.Digest(md.Status.Draft.Digest))
 }

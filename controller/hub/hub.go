@@ -24,6 +24,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
+	"github.com/shoal-project/shoal/controller/internal/lending"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
@@ -58,6 +59,11 @@ type Config struct {
 	Fleet fleetregistry.Registry
 	// Drafts lets the Pods of annotations get their models before these are packed.
 	Drafts Drafts
+	// Endpoints are those of model hubs that the operator has named. Namespaces share only what comes from these,
+	// or from the hubs' own.
+	Endpoints []string
+	// HasWaitingPod reports whether a Pod waits for a model. It may be nil.
+	HasWaitingPod func(context.Context, *v1alpha1.ModelDistribution) bool
 	// OnlyByName leaves all other ModelDistributions alone, because the cluster has another hub.
 	OnlyByName bool
 	// UndoTime is how long after its last Pod the image that a refresh has replaced is safe from other models,
@@ -67,7 +73,7 @@ type Config struct {
 	Signatures *signature.Policy
 	// Signing is nil if the hub signs nothing.
 	Signing *Signing
-	// ParallelPacks limits the number of concurrent packings. Default: 2, or 16 with Jobs, which often wait for a node.
+	// ParallelPacks limits the number of concurrent packings for which no Pod waits. Default: 2, or 16 with Jobs, which often wait for a node.
 	ParallelPacks int
 	// ParallelCopies limits the number of concurrent copies between registries. Default: 8.
 	ParallelCopies int
@@ -181,6 +187,9 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	readSecret := withSecretAdvice(registries.SecretsOf(h.secrets))
 	h.packer = &packing.Packer{Registries: registries.NewClient(readSecret, cfg.Reach), OpenSource: cfg.OpenSource, Log: cfg.Log}
 	h.packer.LimitUploads(cfg.Uploads)
+	if cfg.Namespace != "" {
+		h.packer.Catalog = &lending.Catalog{Client: h.client, APIServer: h.apiServer, Namespace: cfg.Namespace, Endpoints: cfg.Endpoints}
+	}
 	h.packer.Registries.Roles, h.packer.Registries.Fleet = cfg.Roles, cfg.Fleet
 	if cfg.BuiltIn != nil {
 		h.packer.Registries.BuiltIn, h.builtIn.cfg, h.builtIn.changed = cfg.BuiltIn.Client, cfg.BuiltIn, h.requeueBuiltInUsers
@@ -244,6 +253,12 @@ func (h *reconciler) createOperations() context.CancelFunc {
 	ctx, cancel := context.WithCancel(context.Background())
 	h.packs = newOperations(ctx, h.cfg.ParallelPacks, h.cfg.RecheckInterval, h.requeuer(0))
 	h.copies = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
+	awaited := parallelAwaited
+	if uploads := h.packer.Uploads; uploads != nil { // they fit a memory limit
+		awaited = min(awaited, uploads.Most())
+	}
+	h.packs.slots[laneAwaited] = make(chan struct{}, max(awaited, h.cfg.ParallelPacks))
+	h.copies.slots[laneAwaited] = make(chan struct{}, max(awaited, h.cfg.ParallelCopies))
 	h.holds = newOperations(ctx, h.cfg.ParallelCopies, h.cfg.RecheckInterval, h.requeuer(0))
 	h.drafts = newOperations(ctx, parallelDrafts, never, h.requeuer(0))
 	h.rooms = newOperations(ctx, 1, never, h.requeuer(0)) // see roomChoice

@@ -37,6 +37,8 @@ type observed struct {
 	idle observedIdle
 	// draft is about Pods that get the model before it is packed.
 	draft observedDraft
+	// lane is where its packing and its copies queue.
+	lane lane
 	// endpoint is about an endpoint that the spec has got after the packing.
 	endpoint observedEndpoint
 	// inTheWay are the images of all objects that go, because a model waits for their room.
@@ -188,7 +190,8 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 	o.endpoint = h.observeEndpoint(md)
 	o.inTheWay = h.roomChoice.inTheWay(o.now)
 	o.observeIdle(md, h.holds.state(operationKey{md.UID, idleOperation}))
-	h.observeDraft(md, &o)
+	h.observeDraft(ctx, md, &o)
+	o.lane = h.laneOf(ctx, md, o)
 	return o, nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
+	"github.com/shoal-project/shoal/model/source/remote"
 )
 
 // operations runs long tasks for objects, such as packing a model, in the background. Each reconciliation calls
@@ -21,10 +22,10 @@ import (
 // At most one run of an operation is active. A failed operation is tried again after a delay, and a successful one after
 // recheck, to find out whether its result still holds.
 type operations struct {
-	slots   chan struct{}       // limits the active runs
-	recheck time.Duration       // how long a success is valid
-	retries retry.Policy        // the delays after failures
-	changed func(uid types.UID) // is called when a run has ended, or has news for clusters
+	slots   [lanes]chan struct{} // limit the active runs
+	recheck time.Duration        // how long a success is valid
+	retries retry.Policy         // the delays after failures
+	changed func(uid types.UID)  // is called when a run has ended, or has news for clusters
 
 	mu      sync.Mutex
 	ctx     context.Context                     // of all runs
@@ -45,6 +46,8 @@ type operationFunc func(ctx context.Context, report func(packing.Progress)) (res
 type operationState struct {
 	// Running is true while a run is active or waits for a slot. Active is true once it has the slot.
 	Running, Active bool
+	// Queue describes the queue in which it waits for that, or is "".
+	Queue string
 	// Succeeded means that the last complete run was successful. Result is what the last successful run returned.
 	Succeeded bool
 	Result    any
@@ -67,6 +70,12 @@ type operation struct {
 	endedAt time.Time // of the last successful run
 	// meter measures the transfers of the last run, unless a Job makes them.
 	meter *flowmeter.Meter
+	// pause is that of the last run's source. wrongFiles counts the runs in a row that a checksum has ended.
+	pause      *remote.LastPause
+	wrongFiles int
+	// lane is set by setLane.
+	lane        lane
+	laneChanged chan struct{}
 	// postponed means that a reconciliation wanted another run before Next.
 	postponed bool
 	// yields is set by setYields. yieldsUntil is zero until the operation first has to wait.
@@ -82,16 +91,23 @@ const (
 	// maxResendDelay replaces maxRetryDelay if a registry keeps a damaged blob although it was sent
 	// again. Each try sends gigabytes, and none helps until a person has deleted the blob.
 	maxResendDelay = 30 * time.Minute
+	// wrongFileDelay follows a file with a wrong checksum, and doubles twice each time up to maxWrongFileDelay: 30 s, 2 min,
+	// 8 min, ... Each try may read gigabytes, and model hubs limit the bytes of an account.
+	wrongFileDelay, maxWrongFileDelay = 30 * time.Second, 12 * time.Hour
 	// rateInterval is the interval over which Progress.PerSecond is measured.
 	rateInterval = 5 * time.Second
 )
 
-// newOperations returns operations that run until ctx ends. parallel limits the active runs.
+// newOperations returns operations that run until ctx ends. parallel limits the active runs of each lane.
 func newOperations(ctx context.Context, parallel int, recheck time.Duration, changed func(types.UID)) *operations {
-	return &operations{
-		slots: make(chan struct{}, parallel), changed: changed, recheck: recheck, ctx: ctx,
+	o := &operations{
+		changed: changed, recheck: recheck, ctx: ctx,
 		byUID: map[types.UID]map[string]*operation{}, retries: retry.Policy{Base: minRetryDelay, Max: maxRetryDelay},
 	}
+	for l := range o.slots {
+		o.slots[l] = make(chan struct{}, parallel)
+	}
+	return o
 }
 
 // wait waits for all runs to end, after the context of newOperations has ended.
@@ -103,7 +119,7 @@ func (o *operations) ensureLocked(key operationKey) *operation {
 		o.byUID[key.uid] = map[string]*operation{}
 	}
 	if o.byUID[key.uid][key.name] == nil {
-		o.byUID[key.uid][key.name] = &operation{}
+		o.byUID[key.uid][key.name] = &operation{pause: new(remote.LastPause), laneChanged: make(chan struct{}, 1)}
 	}
 	return o.byUID[key.uid][key.name]
 }
@@ -124,10 +140,10 @@ func (o *operations) ensureStarted(key operationKey, input string, work operatio
 		return
 	}
 	if op.input != input {
-		op.Succeeded, op.Err, op.Tries, op.Result = false, nil, 0, nil
+		op.Succeeded, op.Err, op.Tries, op.Result, op.wrongFiles = false, nil, 0, nil, 0
 	}
-	op.meter = new(flowmeter.Meter)
-	ctx, cancel := context.WithCancel(flowmeter.With(o.ctx, op.meter))
+	op.meter, op.pause = new(flowmeter.Meter), new(remote.LastPause)
+	ctx, cancel := context.WithCancel(remote.OnPause(flowmeter.With(o.ctx, op.meter), op.pause.Note))
 	op.input, op.cancel, op.Running, op.Progress = input, cancel, true, packing.Progress{}
 	o.running.Go(func() { o.run(ctx, key, op, work) })
 }
@@ -135,28 +151,27 @@ func (o *operations) ensureStarted(key operationKey, input string, work operatio
 func (o *operations) run(ctx context.Context, key operationKey, op *operation, work operationFunc) {
 	defer op.cancel()
 	var result any
-	var err error
-	select {
-	case o.slots <- struct{}{}:
+	leave, err := o.enter(ctx, op)
+	if err == nil {
 		o.mu.Lock()
-		op.Active = true
+		op.Active, op.Queue = true, ""
 		o.mu.Unlock()
 		result, err = work(ctx, o.progressRecorder(key.uid, op))
-		<-o.slots
-	case <-ctx.Done():
-		err = ctx.Err()
+		leave()
 	}
 	o.mu.Lock()
-	op.Running, op.Active, op.Yielding, op.yieldsUntil = false, false, false, time.Time{}
+	op.Running, op.Active, op.Queue, op.Yielding, op.yieldsUntil = false, false, "", false, time.Time{}
 	switch {
 	case ctx.Err() != nil: // canceled: the result does not count
 		op.Next = time.Time{}
 	case err != nil:
 		op.Succeeded, op.Err = false, err
-		op.Next = time.Now().Add(o.pauseAfter(err, op.Tries))
-		op.Tries++
+		op.Next = time.Now().Add(o.pauseAfter(err, op.Tries, op.wrongFiles))
+		if op.Tries++; packing.IsWrongAtSource(err) {
+			op.wrongFiles++
+		}
 	default:
-		op.Succeeded, op.Err, op.Tries, op.Result = true, nil, 0, result
+		op.Succeeded, op.Err, op.Tries, op.Result, op.wrongFiles = true, nil, 0, result, 0
 		op.endedAt = time.Now()
 		op.Next = op.endedAt.Add(o.recheck)
 	}
@@ -164,7 +179,10 @@ func (o *operations) run(ctx context.Context, key operationKey, op *operation, w
 	o.changed(key.uid)
 }
 
-func (o *operations) pauseAfter(err error, tries int) time.Duration {
+func (o *operations) pauseAfter(err error, tries, wrongFiles int) time.Duration {
+	if packing.IsWrongAtSource(err) {
+		return retry.Policy{Base: wrongFileDelay, Max: maxWrongFileDelay}.Pause(2 * wrongFiles)
+	}
 	policy := o.retries
 	if errors.Is(err, registry.ErrDamaged) {
 		policy.Max = maxResendDelay
@@ -231,8 +249,9 @@ func (o *operations) state(key operationKey) operationState {
 	}
 	s := op.operationState
 	s.Progress.Flow = cmp.Or(s.Progress.Flow, op.meter.Flow())
+	s.Progress.Pause = cmp.Or(s.Progress.Pause, op.pause.Describe(time.Now()))
 	if !s.Running {
-		s.Progress.PerSecond, s.Progress.Flow = 0, flowmeter.Flow{}
+		s.Progress.PerSecond, s.Progress.Flow, s.Progress.Pause = 0, flowmeter.Flow{}, ""
 	}
 	return s
 }

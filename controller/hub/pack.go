@@ -4,13 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/transfer/pace"
+	"github.com/shoal-project/shoal/model"
 )
 
 // packResult is the result of the operation that packs.
@@ -37,19 +38,24 @@ type packRun struct {
 	// to is the index of the registry.
 	to     int
 	report func(packing.Progress)
+	// named is the revision in the spec, before the run has pinned it.
+	named v1alpha1.Revision
+}
+
+func (h *reconciler) newPackRun(md *v1alpha1.ModelDistribution, o observed, to int, report func(packing.Progress)) packRun {
+	_, named := hubRevisions(md)
+	return packRun{reconciler: h, md: md.DeepCopy(), o: o, to: to, report: report, named: named}
 }
 
 // startPacking brings the model into the registry o.locations[to].
 func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to int) {
 	work := func(ctx context.Context, report func(packing.Progress)) (any, error) {
-		if o.draft.reference != "" {
-			ctx = pace.WithGate(ctx, h.cfg.Drafts.Relay.AwaitShare)
-		}
-		result, err := packRun{h, md.DeepCopy(), o, to, report}.run(ctx)
+		result, err := h.newPackRun(md, o, to, report).run(ctx)
 		result.of = filesInput(&md.Spec)
 		return result, err
 	}
-	input := fmt.Sprint(packInput(&md.Spec), o.packed, md.Status.Recorded, o.draft.saved.Revision)
+	input := fmt.Sprint(packInput(&md.Spec), o.packed, md.Status.Recorded, o.draft.saved.Revision, o.draft.isOnANode())
+	h.packs.setLane(packKey(md), o.lane)
 	h.packs.ensureStarted(packKey(md), input, h.rereadSecretsOnError(md.Namespace, work))
 }
 
@@ -124,7 +130,21 @@ func (r packRun) claimTag(ctx context.Context) (err error) {
 
 func (r packRun) location() registries.Location { return r.o.locations[r.to] }
 
-func (r packRun) task() packing.Task { return packing.NewTask(r.md, r.location()) }
+func (r packRun) task() packing.Task {
+	t := packing.NewTask(r.md, r.location())
+	t.NamedRevision, t.IsFirstImage = string(r.named), r.o.packed == "" && r.o.refresh == "" && t.Expect == ""
+	t.HashAll = r.o.signatures.key != nil // otherwise startProving would read the source
+	d := r.o.draft
+	if d.isOffered() {
+		t.ReadableCommit = d.made.status.Revision
+	}
+	if d.isOnANode() && r.o.packed == "" {
+		t.Nearby = func(ctx context.Context, f model.File, offset int64) (io.ReadCloser, error) {
+			return r.cfg.Drafts.OpenOnNode(ctx, d.reference, f.Path, offset, f.Size)
+		}
+	}
+	return t
+}
 
 // packPresent packs what the spec's source has now. Only this spares startProving: the hub must not
 // sign a revision that only a status or a record names.

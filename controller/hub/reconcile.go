@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/finalizer"
+	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
@@ -129,7 +130,8 @@ const progressInterval = 2 * time.Second
 
 // requeueAfter returns when to reconcile again if no event comes first. `started` is when startWork was called.
 func (h *reconciler) requeueAfter(md *v1alpha1.ModelDistribution, o observed, started time.Time) time.Duration {
-	if h.packs.isRunning(md.UID) || h.copies.isRunning(md.UID) || h.aheads.isRunning(md.UID) || o.draft.isKept {
+	isRunning := func(kind *operations) bool { return kind.isRunning(md.UID) }
+	if slices.ContainsFunc([]*operations{h.packs, h.copies, h.aheads, h.drafts}, isRunning) || o.draft.isAwaited || o.draft.isKept {
 		return progressInterval
 	}
 	next := h.cfg.RecheckInterval
@@ -186,6 +188,9 @@ func (h *reconciler) release(ctx context.Context, md *v1alpha1.ModelDistribution
 		if err := h.jobs.DeleteAll(ctx, md); err != nil {
 			return err
 		}
+	}
+	for _, l := range registries.Locations(&md.Spec) {
+		h.warnOfCatalog(h.packer.EndOffers(ctx, packing.NewTask(md, l)))
 	}
 	if err := os.RemoveAll(h.stateDir(md)); err != nil {
 		h.cfg.Log.Warn("cannot delete the state of a packing", "path", h.stateDir(md), "error", err)

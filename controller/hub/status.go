@@ -103,6 +103,8 @@ func describeRegistries(o observed, status *v1alpha1.ModelDistributionStatus) {
 				r.State = v1alpha1.RegistryPushing
 				r.Bytes = o.packing.Progress.Done + o.packing.Progress.Reused
 			}
+		case c.Queue != "" && r.State != v1alpha1.RegistrySynced:
+			r.Message = c.Queue
 		case c.Yielding:
 			r.State, r.Bytes = v1alpha1.RegistryCopying, c.Progress.Done+c.Progress.Reused
 			r.Message = "the copy pauses for up to " + maxYield.String() + " while nodes download the model"
@@ -223,7 +225,7 @@ func phase(md *v1alpha1.ModelDistribution, o observed, status *v1alpha1.ModelDis
 		return v1alpha1.PhasePaused
 	case o.packed == "" && o.packing.Err != nil && !o.packing.Running:
 		return v1alpha1.PhaseFailed
-	case o.packed == "" && o.packing.Progress.Total > 0:
+	case o.packed == "" && (o.packing.Progress.Total > 0 || o.draft.isAwaited):
 		return v1alpha1.PhasePacking
 	case o.packed == "":
 		return v1alpha1.PhasePending

@@ -75,6 +75,7 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 	}
 	key := operationKey{md.UID, to.Reference()}
 	h.copies.setYields(key, task.yields)
+	h.copies.setLane(key, o.lane)
 	h.checkSoonIfDoubted(key, o)
 	if task.waits {
 		return
@@ -96,9 +97,17 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 		// Registries count each read of a record as a pull, so a mere recheck leaves it out.
 		if isRecheck := h.copies.state(key).Succeeded && copied.Bytes == 0; !isRecheck || copied.recordErr != nil {
 			copied.contents, copied.recordErr = h.writeRecord(ctx, md, to)
+			h.warnOfCatalog(h.packer.Offer(ctx, packing.NewTask(md, to), md.Status.Revision, o.packed))
 		}
 		return copied, nil
 	}))
+}
+
+// warnOfCatalog logs an error of the catalog. Without an entry, another namespace only reads the source again.
+func (h *reconciler) warnOfCatalog(err error) {
+	if err != nil {
+		h.cfg.Log.Warn("cannot update which images the namespaces share", "error", err)
+	}
 }
 
 // rereadSecretsOnError wraps work so that the namespace's Secrets are read again after a failure: the user may

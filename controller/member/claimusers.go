@@ -3,12 +3,14 @@ package member
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
 
+	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/podview"
 )
 
@@ -30,6 +32,18 @@ func claimsOf(p *corev1.Pod) (names []string) {
 // claimUsers returns the Pods that name a PVC, sorted. The caller must not modify them.
 func claimUsers(ctx context.Context, cache client.Reader, namespace, claim string) ([]corev1.Pod, error) {
 	return listPods(ctx, cache, client.InNamespace(namespace), client.MatchingFields{claimIndex: claim})
+}
+
+// HasWaitingPod reports whether a Pod of this cluster waits for a claim of md. cache is that of a manager with a member.
+func HasWaitingPod(ctx context.Context, cache client.Reader, md *v1alpha1.ModelDistribution) bool {
+	if md.Spec.Targets.Clusters == nil {
+		return false
+	}
+	waitsIn := func(namespace v1alpha1.NamespaceName) bool {
+		pods, _ := claimUsers(ctx, cache, string(namespace), md.Name) // the cache fails only before its start
+		return slices.ContainsFunc(pods, func(p corev1.Pod) bool { return p.Status.Phase == corev1.PodPending })
+	}
+	return waitsIn(v1alpha1.NamespaceName(md.Namespace)) || slices.ContainsFunc(md.Spec.Targets.Clusters.Namespaces, waitsIn)
 }
 
 // updateUsers sets v.users for the deleted PVCs, or for all PVCs. It releases the deleted PVCs that only finished Pods

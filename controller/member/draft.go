@@ -1,9 +1,12 @@
 package member
 
 import (
+	"slices"
+
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/draft"
+	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -16,18 +19,28 @@ func awaitsDraft(r *shoalv1alpha1.ModelReplica, existing volumes, region *region
 	return draft.Is(r.Spec.Reference) && r.DeletionTimestamp.IsZero() && len(existing.pvs) == 0 && m.HoldersRevision == ""
 }
 
-// draftProblem returns status.draftProblem. Once Pods may have got the draft, it has to stay until the image is there.
-func (s *replicaState) draftProblem() string {
-	m, _ := s.region.modelStatus(s.replica)
-	requested := min(len(s.region.requested[s.replica.Name]), wire.MaxNotes)
+// describeDraft returns status.draft and status.draftProblem.
+func (s *replicaState) describeDraft() (_ shoalv1alpha1.DraftState, problem string) {
+	r := s.replica
+	m, _ := s.region.modelStatus(r)
+	nodes, isDecided := s.region.requested[r.Name]
+	says := func(n wire.NodeNote) string { return conditions.Shorten("the node " + n.Node + " says: " + n.Message) }
+	wrong := slices.IndexFunc(m.FailedRequests, func(n wire.NodeNote) bool { return n.Reason == stuck.ImageDamaged })
 	switch {
+	case !draft.Is(r.Spec.Reference):
+		return "", ""
+	case !r.DeletionTimestamp.IsZero(), s.awaitsDraft && !isDecided:
+		return r.Status.Draft, r.Status.DraftProblem
 	case !s.awaitsDraft:
-		return ""
+		return shoalv1alpha1.DraftDelivered, ""
+	case wrong >= 0:
+		return shoalv1alpha1.DraftWrong, says(m.FailedRequests[wrong])
+	case len(nodes) == 0:
+		return shoalv1alpha1.DraftUnwanted, ""
 	case m.MirrorState == "Failed":
-		return conditions.Shorten("the mirror, which may be of an earlier release, says: " + m.MirrorError)
-	case requested > 0 && len(m.FailedRequests) >= requested:
-		first := m.FailedRequests[0]
-		return conditions.Shorten("the node " + first.Node + " says: " + first.Message)
+		problem = conditions.Shorten(m.MirrorError)
+	case len(m.FailedRequests) >= min(len(nodes), wire.MaxNotes):
+		problem = says(m.FailedRequests[0])
 	}
-	return ""
+	return shoalv1alpha1.DraftFetching, problem
 }

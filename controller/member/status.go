@@ -77,7 +77,7 @@ func (s *replicaState) updateStatus() {
 			r.Status.InMemory = fmt.Sprintf("%d/%d", m.InMemory, m.Wanted)
 		}
 	}
-	r.Status.DraftProblem = s.draftProblem()
+	r.Status.Draft, r.Status.DraftProblem = s.describeDraft()
 	r.Status.EarlierImages = s.region.earlierUsers(r)
 	r.Status.Nodes.Preferred = s.preferred && s.webhookProblem == ""
 	s.setVolumesReady()

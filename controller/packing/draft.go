@@ -2,35 +2,44 @@ package packing
 
 import (
 	"context"
+	"errors"
 
 	"github.com/shoal-project/shoal/controller/internal/relay"
+	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/hubcache"
-	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
+
+const errMostIsThere = relay.Unsuited("the registry has most of its files already")
 
 // Draft describes the source of t after the checks of a packing, and returns its commit. It reads no weights.
 // The error is a relay.Unsuited, or one that the packing would meet, too.
 //
-// isContinued leaves the registry out: nodes may be fetching the draft, and the packing has sent layers since.
-func (p *Packer) Draft(ctx context.Context, t Task, isContinued bool) (_ *relay.Draft, commit string, err error) {
-	l, err := p.list(ctx, t)
-	if err != nil {
+// Without asksRegistry, it does not matter what the registry has: that may be away, or nodes may be fetching the draft.
+func (p *Packer) Draft(ctx context.Context, t Task, asksRegistry bool) (_ *relay.Draft, commit string, err error) {
+	list := p.list
+	if asksRegistry {
+		list = p.listOrBorrow
+	}
+	l, err := list(ctx, t)
+	if _, isLent := errors.AsType[*outage](err); isLent {
+		return nil, "", errMostIsThere
+	} else if err != nil {
 		return nil, "", err
 	}
 	defer l.close() // closes only idle connections
+	if err := t.checkSize(sizeOf(l.files)); err != nil {
+		return nil, "", err
+	}
 	source, ok := l.source.(relay.Source)
 	if !ok || !hubcache.IsCommit(l.revision) {
 		return nil, "", relay.Unsuited("its source has not told its commit")
 	}
-	if err := t.checkSize(sizeOf(l.files)); err != nil {
-		return nil, "", err
-	}
 	if err := relay.CheckFiles(l.files); err != nil {
 		return nil, "", err
 	}
-	if !isContinued {
-		if err := p.checkMostIsMissing(ctx, t, l.files); err != nil {
+	if asksRegistry {
+		if err := p.checkMostIsMissing(ctx, t, l); err != nil {
 			return nil, "", err
 		}
 	}
@@ -42,14 +51,14 @@ func (p *Packer) Draft(ctx context.Context, t Task, isContinued bool) (_ *relay.
 	if err != nil {
 		return nil, "", err
 	}
-	draft, err := relay.NewDraft(ctx, source, l.files)
-	return draft, l.revision, err
+	made, err := relay.NewDraft(ctx, draft.ID(string(p.Catalog.RepositoryOf(t.Source)), l.revision), source, l.files)
+	return made, l.revision, err
 }
 
-// checkMostIsMissing returns a relay.Unsuited if the packing reuses most layers, as for a new revision of a model.
-// Packing and fetching the rest then takes less time than a draft.
-func (p *Packer) checkMostIsMissing(ctx context.Context, t Task, files []model.File) error {
-	plan, err := publish.PlanLayers(files)
+// checkMostIsMissing returns errMostIsThere if the packing reuses most layers, as for a new revision of a model, or
+// for a second namespace. Packing and fetching the rest then takes less time than a draft.
+func (p *Packer) checkMostIsMissing(ctx context.Context, t Task, l listing) error {
+	plan, err := publish.PlanLayers(l.files)
 	if err != nil {
 		return err
 	}
@@ -59,12 +68,16 @@ func (p *Packer) checkMostIsMissing(ctx context.Context, t Task, files []model.F
 	}
 	defer target.Close()
 	layers, err := plan.FindReusable(ctx, target, t.To.Tag)
-	var reused int64
-	for _, l := range layers {
-		reused += l.Size
+	if err != nil {
+		return err
 	}
-	if reused > sizeOf(files)/2 {
-		return relay.Unsuited("the registry has most of its files already")
+	var reused int64
+	for _, layer := range layers {
+		reused += layer.Size
+	}
+	lent, err := p.borrowableBytes(ctx, t, l)
+	if err == nil && max(reused, lent) > sizeOf(l.files)/2 {
+		return errMostIsThere
 	}
 	return err
 }

@@ -61,6 +61,16 @@ func (reportedOutage) MayPass() bool { return true }
 // Unwrap returns the marked error.
 func (e reportedOutage) Unwrap() error { return e.error }
 
+// IsWrongAtSource reports whether a file did not have the checksum that its source lists.
+func IsWrongAtSource(err error) bool {
+	_, isWrong := errors.AsType[*publish.ChecksumError](err)
+	_, isReported := errors.AsType[reportedWrongFile](err)
+	return isWrong || isReported
+}
+
+// reportedWrongFile marks the error of a Job for which IsWrongAtSource was true.
+type reportedWrongFile struct{ error }
+
 // SourceLacksImage reports whether a packing failed because its source, an image, is missing or has
 // lost a part. Lost metadata is computed again, which can give another digest.
 func SourceLacksImage(err error) bool {
@@ -81,6 +91,7 @@ type errorClass string
 
 const (
 	classSource         errorClass = "source"
+	classWrongFile      errorClass = "wrong-file"
 	classSourceSecret   errorClass = "source-secret"
 	classRegistry       errorClass = "registry"
 	classRegistrySecret errorClass = "registry-secret"
@@ -102,6 +113,8 @@ func reportError(err error) *reportedError {
 	switch {
 	case errors.Is(err, registry.ErrDamaged):
 		r.Class = classDamaged
+	case IsWrongAtSource(err):
+		r.Class = classWrongFile
 	case isSource && isSecret:
 		r.Class = classSourceSecret
 	case isSource:
@@ -126,6 +139,8 @@ func (r *reportedError) err() error {
 	switch r.Class {
 	case classSource:
 		return &sources.Error{Err: err}
+	case classWrongFile:
+		return &sources.Error{Err: reportedWrongFile{err}}
 	case classSourceSecret:
 		return &sources.Error{Err: &registries.SecretError{Err: err}}
 	case classRegistrySecret:

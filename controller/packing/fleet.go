@@ -5,13 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
+	"slices"
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/sources"
-	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/model"
@@ -20,12 +19,8 @@ import (
 
 // This file has what is special about packing into the fleet's registry (ADR 40).
 
-const (
-	// probeSuffix makes the tag for fleetregistry.CheckPrivate from that of the image.
-	probeSuffix = "-probe"
-	// parallelProbes is how many files are tried at once without a login.
-	parallelProbes = 8
-)
+// probeSuffix makes the tag for fleetregistry.CheckPrivate from that of the image.
+const probeSuffix = "-probe"
 
 // packOnce is publish.Pack. In the fleet's registry, it takes a public model from an image that has
 // it already, or waits for the cluster that is reading it.
@@ -73,17 +68,20 @@ func (p *Packer) packOnce(
 func (p *Packer) packPublic(
 	ctx context.Context, board fleetregistry.Board, cfg publish.PackConfig, progress *layerProgress,
 ) (*publish.PackResult, error) {
+	var ofFleet publish.Lenders
 	accept := func(image string) bool {
-		cfg.Lender = p.openLender(ctx, image)
-		return cfg.Lender != nil
+		lender, ok := p.openInFleet(ctx, image)
+		if ok {
+			ofFleet = publish.Lenders{lender}
+		}
+		return ok
 	}
 	turn, err := board.Await(ctx, accept, func() {
 		progress.waitFor("another cluster or namespace is reading the model from its source")
 	})
 	progress.waitFor("")
-	if cfg.Lender != nil {
-		defer cfg.Lender.Repository.Close()
-	}
+	defer ofFleet.Close()
+	cfg.Lenders = slices.Concat(cfg.Lenders, ofFleet)
 	if err != nil {
 		return nil, err
 	}
@@ -93,12 +91,12 @@ func (p *Packer) packPublic(
 	return publish.Pack(ctx, cfg)
 }
 
-// openLender returns the image of an offer, or nil if that cannot be read: it may have been freed.
-func (p *Packer) openLender(ctx context.Context, offer string) *publish.Lender {
+// openInFleet opens the image REPOSITORY@DIGEST. It reports false if that cannot be read: it may have been freed.
+func (p *Packer) openInFleet(ctx context.Context, offer string) (_ publish.Lender, ok bool) {
 	name, d, _ := strings.Cut(offer, "@")
 	repo, err := p.Registries.OpenInFleet(ctx, name)
 	if err != nil {
-		return nil
+		return publish.Lender{}, false
 	}
 	image, err := model.Resolve(ctx, repo, d)
 	if err != nil {
@@ -106,9 +104,8 @@ func (p *Packer) openLender(ctx context.Context, offer string) *publish.Lender {
 			p.Log.Info("an image with the same model cannot be read", "image", offer, "error", err)
 		}
 		repo.Close()
-		return nil
 	}
-	return &publish.Lender{Repository: repo, Image: image}
+	return publish.Lender{Repository: repo, Image: image}, err == nil
 }
 
 // boardOf returns the repository with the notes about a task's model. It is "" unless the model
@@ -134,43 +131,20 @@ func onModelHub(s *v1alpha1.ModelSource) *v1alpha1.HuggingFaceSource {
 	return cmp.Or(s.HuggingFace, (*v1alpha1.HuggingFaceSource)(s.ModelScope))
 }
 
-// checkPublic returns an error unless the source sends a byte of each file without a login. Less is
-// no proof: Hugging Face shows everybody the list and the model card of a gated model.
-func (p *Packer) checkPublic(ctx context.Context, t Task, cfg publish.PackConfig) (err error) {
-	source := cfg.Source
-	if sources.SecretName(t.Source) != "" {
-		anonymous := t.Source.DeepCopy()
-		onModelHub(anonymous).Secret = ""
-		record.Pin(anonymous, sources.Revision(cfg.Source, cfg.Files))
-		source, err = p.OpenSource(ctx, anonymous, nil)
-		if err != nil {
-			return err
-		}
-		if c, ok := source.(interface{ Close() }); ok {
-			defer c.Close()
-		}
-		if _, err := source.List(ctx); err != nil {
-			return err
-		}
-	}
-	read := func(ctx context.Context, f model.File) error { return readFirstByte(ctx, source, f) }
-	return concurrent.Each(ctx, cfg.Files, parallelProbes, read)
-}
-
-func readFirstByte(ctx context.Context, source publish.Source, f model.File) error {
-	hub, ok := source.(interface {
-		OpenHead(ctx context.Context, path string) (io.ReadCloser, error)
-	})
-	if !ok {
-		return errors.New("the source cannot send the beginning of a file")
-	}
-	content, err := hub.OpenHead(ctx, f.Path)
+// checkPublic returns an error unless the source sends a byte of each file without a login.
+func (p *Packer) checkPublic(ctx context.Context, t Task, cfg publish.PackConfig) error {
+	t.Source = t.Source.DeepCopy()
+	sources.SetSecretName(t.Source, "")
+	anonymous, err := p.openSource(ctx, t)
 	if err != nil {
 		return err
 	}
-	defer content.Close()
-	_, err = io.CopyN(io.Discard, content, min(f.Size, 1))
-	return err
+	defer listing{source: anonymous}.close()
+	revision := sources.Revision(cfg.Source, cfg.Files)
+	if !record.IsCommit(revision) { // ModelScope does not always tell it
+		revision = cmp.Or(string(onModelHub(t.Source).Revision), "master")
+	}
+	return probeAll(ctx, anonymous, revision, cfg.Files)
 }
 
 // checkPrivate returns an error if every Pod could pull the image of a task.

@@ -15,9 +15,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
+	"github.com/shoal-project/shoal/model/source/remote"
 )
 
 // reportIntervals are the pauses between two reports. They grow while the hub does not answer. A report contains the
@@ -39,12 +41,13 @@ var errSuperseded = errors.New("another attempt has replaced this packing, or th
 
 // hubClient is the connection of a packing Pod to the report server of the hub.
 type hubClient struct {
-	client    *http.Client
-	task      jobTask
-	tokenFile string
-	stateDir  string
-	log       *slog.Logger
-	meter     flowmeter.Meter // of the packing
+	client      *http.Client
+	task        jobTask
+	tokenFile   string
+	stateDir    string
+	log         *slog.Logger
+	meter       flowmeter.Meter // of the packing
+	sourcePause remote.LastPause
 
 	mu     sync.Mutex
 	report jobReport
@@ -141,7 +144,7 @@ func (c *hubClient) sendReport(ctx context.Context) error {
 	c.mu.Lock()
 	body := reportAndState{jobReport: c.report, State: state}
 	c.mu.Unlock()
-	body.Flow = c.meter.Flow()
+	body.Flow, body.Pause = c.meter.Flow(), conditions.Shorten(c.sourcePause.Describe(time.Now()))
 	raw, err := json.Marshal(body)
 	if err != nil {
 		return err

@@ -8,8 +8,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/lending"
 	"github.com/shoal-project/shoal/controller/internal/record"
-	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
@@ -25,6 +25,8 @@ type Packer struct {
 	Log        *slog.Logger
 	// Uploads is shared by all packings and copies. With nil, each has the defaults for itself.
 	Uploads *publish.Uploads
+	// Catalog lets namespaces share models. It may be nil.
+	Catalog *lending.Catalog
 
 	comparisons comparisons
 }
@@ -49,6 +51,17 @@ type Task struct {
 	KeepTag bool
 	// MaxBytes limits the size of the source. nil means no limit.
 	MaxBytes *int64
+
+	// Nearby is that of publish.PackConfig.
+	Nearby publish.OpenFunc
+	// ReadableCommit is a commit of which the source's login has just read a byte of each file, or "".
+	ReadableCommit string
+	// NamedRevision is the revision that the user has named, even if Source is pinned to a commit.
+	NamedRevision string
+	// IsFirstImage means that the model has no files yet. While its source is down, it may get those of another namespace.
+	IsFirstImage bool
+	// HashAll asks for a result that is HashedAll, if that does not cost a read of the source.
+	HashAll bool
 
 	// annotated is the record in the object's annotation, or nil. Only its contents count.
 	annotated *record.Record
@@ -94,14 +107,17 @@ func (p *Packer) Pack(ctx context.Context, t Task, report func(Progress)) (Resul
 	if t.Source.Image != nil {
 		return p.packImage(ctx, t, target, report)
 	}
-	ctx = sourcescope.With(ctx, sourcescope.Scope{Namespace: t.Namespace, Roles: p.Registries.Roles, Rules: t.Rules})
-	source, err := p.OpenSource(ctx, t.Source, p.Registries.RefreshingSecret(t.Namespace, sources.SecretName(t.Source)))
+	l, err := p.listOrBorrow(ctx, t)
+	if down, ok := errors.AsType[*outage](err); ok {
+		return p.packDuringOutage(ctx, t, down, target, report)
+	}
 	if err != nil {
 		return Result{}, &sources.Error{Err: err}
 	}
-	result, err := p.packFiles(ctx, t, source, target, report)
+	defer l.close()
+	result, err := p.packFiles(ctx, t, l.source, l.files, target, report)
 	_, tagTaken := errors.AsType[*publish.TagError](err)
-	if tagTaken && t.Expect == "" && publish.ChangedByRules(source) != "" {
+	if tagTaken && t.Expect == "" && publish.ChangedByRules(l.source) != "" {
 		return p.keepEarlierFiles(ctx, t, err, report)
 	}
 	return result, err
@@ -118,15 +134,10 @@ func (p *Packer) keepEarlierFiles(ctx context.Context, t Task, taken error, repo
 	return result, err
 }
 
-// packFiles packs the files of a source, and closes the source.
-func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, target *registry.Repository, report func(Progress)) (Result, error) {
-	if c, ok := source.(interface{ Close() }); ok {
-		defer c.Close()
-	}
-	files, err := publish.ListFor(ctx, source, t.Expect)
-	if err != nil {
-		return Result{}, &sources.Error{Err: err}
-	}
+// packFiles packs the listed files of a source.
+func (p *Packer) packFiles(
+	ctx context.Context, t Task, source publish.Source, files []model.File, target *registry.Repository, report func(Progress),
+) (Result, error) {
 	progress := newLayerProgress(report, p.Log)
 	size := sizeOf(files)
 	progress.sum.Revision = sources.Revision(source, files)
@@ -146,11 +157,11 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	var layers packedLayers
 	tables := tableWriter{to: target, describe: layers.describe, progress: progress}
 	defer tables.start(ctx)()
-	packed, err := p.packOnce(ctx, t, publish.PackConfig{
-		Source: source, Files: files, Target: target, Tag: t.To.Tag, Uploads: p.Uploads, InTurns: true, Described: layers.add,
+	packed, err := p.packShared(ctx, t, publish.PackConfig{
+		Source: source, Files: files, Target: target, Tag: t.To.Tag, Uploads: p.Uploads, InTurns: t.Nearby == nil, Described: layers.add,
 		StateDir: t.StateDir, Progress: progress.update, Finished: progress.finish, Warn: progress.warn, Log: p.Log,
 		Rules: t.Rules, Repeatable: t.Rules != model.Rules1, Expect: t.Expect, KeepTag: t.KeepTag, EarlierChecksums: contents.Checksums(),
-		AllowIncomplete: t.Source.AllowIncomplete,
+		AllowIncomplete: t.Source.AllowIncomplete, Nearby: t.Nearby,
 	}, progress)
 	if err = registries.WithAdvice(err); err != nil {
 		_, tagTaken := errors.AsType[*publish.TagError](err)
@@ -161,6 +172,13 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 		}
 		return Result{}, err
 	}
+	result, err := p.describeResult(ctx, t, target, packed)
+	result.Revision, result.LeftOut = progress.sum.Revision, describeLeftOut(source)
+	return result, err
+}
+
+// describeResult leaves Revision and LeftOut to the caller.
+func (p *Packer) describeResult(ctx context.Context, t Task, target *registry.Repository, packed *publish.PackResult) (Result, error) {
 	// Copying the image onto itself sends nothing. It returns the size of the whole image.
 	image := packed.Image.Index.Digest
 	copied, err := p.copyImage(ctx, publish.CopyConfig{
@@ -169,10 +187,7 @@ func (p *Packer) packFiles(ctx context.Context, t Task, source publish.Source, t
 	if err != nil {
 		return Result{}, err
 	}
-	return Result{
-		Digest: image, Revision: progress.sum.Revision, Bytes: copied.Bytes, Rules: packed.Rules, HashedAll: packed.HashedAll,
-		LeftOut: describeLeftOut(source),
-	}, nil
+	return Result{Digest: image, Bytes: copied.Bytes, Rules: packed.Rules, HashedAll: packed.HashedAll}, nil
 }
 
 // packImage copies an image from another registry. If Pods cannot mount the image, as with the artifacts of some tools,
@@ -203,7 +218,12 @@ func (p *Packer) packImage(ctx context.Context, t Task, target *registry.Reposit
 		if t.Expect != "" {
 			files.AllowAnyGrowth()
 		}
-		return p.packFiles(ctx, t, files, target, report)
+		defer listing{source: files}.close()
+		listed, err := publish.ListFor(ctx, files, t.Expect)
+		if err != nil {
+			return Result{}, &sources.Error{Err: err}
+		}
+		return p.packFiles(ctx, t, files, listed, target, report)
 	}
 	copied, err := p.copyImage(ctx, publish.CopyConfig{
 		From: repo, To: target, Tag: desc.Digest.String(), ToTag: t.To.Tag, StateDir: t.StateDir,

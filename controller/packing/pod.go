@@ -25,6 +25,7 @@ import (
 	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/model/source/remote"
 )
 
 // PodConfig configures the Pod of a packing Job.
@@ -67,7 +68,7 @@ func RunPod(ctx context.Context, cfg PodConfig) error {
 	defer p.Registries.Close()
 	p.Registries.Roles, p.Registries.BuiltIn = task.Roles, builtInClient(task, cfg.Token)
 
-	packCtx, stop := context.WithCancelCause(flowmeter.With(ctx, &hub.meter))
+	packCtx, stop := context.WithCancelCause(remote.OnPause(flowmeter.With(ctx, &hub.meter), hub.sourcePause.Note))
 	var reporting sync.WaitGroup
 	reporting.Go(func() { hub.sendReports(packCtx, stop) })
 	result, err := p.Pack(packCtx, Task{

@@ -28,6 +28,8 @@ type Progress struct {
 	Revision string
 	// WaitsFor is what a packing waits for, "" while it works.
 	WaitsFor string
+	// Pause says why the source sends nothing and until when, or is "". Jobs report it, and the hub notes it for its own work.
+	Pause string
 	// Warnings has a line for each of the first warnings. The log has all of them.
 	Warnings string
 	// Layers has a line for each of the first large layers that the registry has: its digest and its size.

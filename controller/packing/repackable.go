@@ -33,7 +33,7 @@ func (p *Packer) CheckRepackable(ctx context.Context, t Task, image v1alpha1.Pac
 		}
 	}
 	if err := l.probe(ctx, len(l.files)); err != nil {
-		return err
+		return p.noteDenied(ctx, t, err)
 	}
 	return publish.CheckLogins(ctx, l.source, l.files)
 }

@@ -23,6 +23,7 @@ type jobReport struct {
 	Warnings    string `json:"warnings,omitempty"`
 	Layers      string `json:"layers,omitempty"` // see Progress
 	Table       string `json:"table,omitempty"`  // the same
+	Pause       string `json:"pause,omitempty"`  // the same
 	// Flow is zero in the reports of earlier releases.
 	Flow flowmeter.Flow `json:"flow,omitzero"`
 	// Digest, ImageBytes, Rules and LeftOut describe the image. They are set when the packing has succeeded.
@@ -63,8 +64,8 @@ func (r jobReport) validate() error {
 	if len(r.Warnings) > maxWarningBytes {
 		return fmt.Errorf("the report of the packing has warnings of more than %d bytes", maxWarningBytes)
 	}
-	if len(r.LeftOut) > conditions.MaxMessageBytes {
-		return fmt.Errorf("the report of the packing describes what is left out in more than %d bytes", conditions.MaxMessageBytes)
+	if max(len(r.LeftOut), len(r.Pause)) > conditions.MaxMessageBytes {
+		return fmt.Errorf("the report of the packing describes a pause or what is left out in more than %d bytes", conditions.MaxMessageBytes)
 	}
 	if _, err := parseLayers(r.Layers); err != nil {
 		return fmt.Errorf("the report of the packing: %w", err)
@@ -93,6 +94,6 @@ func (r jobReport) validate() error {
 func (r jobReport) progress() Progress {
 	return Progress{
 		Done: r.DoneBytes, Reused: r.ReusedBytes, Total: r.TotalBytes, Revision: r.Revision, Warnings: r.Warnings, Layers: r.Layers,
-		Table: digest.Digest(r.Table), Flow: r.Flow,
+		Table: digest.Digest(r.Table), Flow: r.Flow, Pause: r.Pause,
 	}
 }

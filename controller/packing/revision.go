@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math"
 	"slices"
@@ -53,7 +54,7 @@ func (p *Packer) list(ctx context.Context, t Task) (l listing, err error) {
 	}
 	if l.files, err = publish.ListFor(ctx, l.source, t.Expect); err != nil {
 		l.close()
-		return listing{}, err
+		return listing{}, p.noteDenied(ctx, t, err)
 	}
 	l.revision = sources.Revision(l.source, l.files)
 	return l, nil
@@ -142,7 +143,7 @@ func (p *Packer) probeRevision(ctx context.Context, t Task, image v1alpha1.Packe
 	if err := t.checkSize(sizeOf(l.files)); err != nil || onModelHub(t.Source) == nil {
 		return err
 	}
-	return markGone(l.probe(ctx, maxProbes))
+	return markGone(p.noteDenied(ctx, t, l.probe(ctx, maxProbes)))
 }
 
 // probe reads the first byte of the n largest files.
@@ -150,6 +151,22 @@ func (l listing) probe(ctx context.Context, n int) error {
 	largest := slices.SortedFunc(slices.Values(l.files), func(a, b model.File) int { return cmp.Compare(b.Size, a.Size) })
 	read := func(ctx context.Context, f model.File) error { return readFirstByte(ctx, l.source, f) }
 	return concurrent.Each(ctx, largest[:min(len(largest), n)], parallelProbes, read)
+}
+
+func readFirstByte(ctx context.Context, source publish.Source, f model.File) error {
+	hub, ok := source.(interface {
+		OpenHead(ctx context.Context, path string) (io.ReadCloser, error)
+	})
+	if !ok {
+		return errors.New("the source cannot send the beginning of a file")
+	}
+	content, err := hub.OpenHead(ctx, f.Path)
+	if err != nil {
+		return err
+	}
+	defer content.Close()
+	_, err = io.CopyN(io.Discard, content, min(f.Size, 1))
+	return err
 }
 
 // markGone adds ErrSourceDiffers to the answer that something does not exist. An outage or a

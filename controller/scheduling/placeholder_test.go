@@ -154,7 +154,7 @@ func TestStandIns(t *testing.T) {
 				}
 				got = append(got, cmp.Or(strings.Join(kinds, "+"), "-"))
 			}
-			if downloads := strings.Join(r.byModel()["m"], " "); strings.Join(got, " ") != c.want || downloads != c.downloads {
+			if downloads := strings.Join(r.byModel(nil)["m"], " "); strings.Join(got, " ") != c.want || downloads != c.downloads {
 				t.Errorf("got %q and downloads on %q, want %q and %q", got, downloads, c.want, c.downloads)
 			}
 		})

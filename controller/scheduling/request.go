@@ -38,9 +38,14 @@ type requests struct {
 	placed  []placement // the last result of update
 }
 
-// byModel returns the nodes of the current requests, sorted.
-func (r *requests) byModel() map[string][]string {
+// byModel returns the nodes of the current requests, sorted. Each draft has an entry, because its packing waits for the choice.
+func (r *requests) byModel(drafts map[string]bool) map[string][]string {
 	all := map[string][]string{}
+	for model, isDraft := range drafts {
+		if isDraft {
+			all[model] = []string{}
+		}
+	}
 	for d := range r.current {
 		all[d.model] = append(all[d.model], d.node)
 	}

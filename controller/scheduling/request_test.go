@@ -65,7 +65,7 @@ func TestRequests(t *testing.T) {
 		delete(need.hasPeer, c.noPeer)
 		r := requests{current: map[download]bool{{"m", c.before}: true}}
 		r.update(need, c.waiting, nodes, usage{}, time.Unix(1, 0))
-		if got := fmt.Sprint(r.byModel()["m"]); got != c.want {
+		if got := fmt.Sprint(r.byModel(nil)["m"]); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}
 	}

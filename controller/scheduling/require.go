@@ -50,7 +50,7 @@ func (c *Controller) serveRequiringPods(ctx context.Context, volumes *modelVolum
 			fetchable: volumes.fetchable, unfinished: volumes.unfinished, drafts: volumes.drafts,
 		}
 		c.prospects, err = c.updateRequests(ctx, need, volumes, served, nodes)
-		r.RequestDownloads(c.requests.byModel())
+		r.RequestDownloads(c.requests.byModel(volumes.drafts))
 	}
 	if f, ok := c.region.(Forecaster); ok {
 		f.ExpectPods(expectedPods(c.requests.placed))

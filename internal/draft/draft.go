@@ -18,12 +18,17 @@ import (
 // ServerName is the name by which a mirror asks the controller's port for drafts, in the TLS handshake.
 const ServerName = "drafts.shoal.internal"
 
-// Reference returns the name of a draft. id is the UID of its ModelDistribution.
+// ID returns the id of the drafts of a commit. repository identifies the endpoint, too.
 //
-// Each object has its own host, because a mirror makes each unknown host send a layer before nodes may use it.
+// Each id has its own host, because a mirror makes each unknown host send a layer before nodes may use it.
 // So a source that only lists the checksum of another model's file gets nothing.
-func Reference(id, repository string, d digest.Digest) string {
-	return id + "." + ServerName + "/" + repository + "@" + d.String()
+func ID(repository, commit string) string {
+	return digest.FromString(repository + " " + commit).Encoded()[:32]
+}
+
+// Reference returns the name of a draft. It is the same in all namespaces, so that they share its bytes.
+func Reference(id string, d digest.Digest) string {
+	return id + "." + ServerName + "/files@" + d.String()
 }
 
 // IDOf returns the id in the host of a draft. ok is false for other hosts.
@@ -42,8 +47,7 @@ func DigestIn(reference string) digest.Digest {
 	return digest.Digest(d)
 }
 
-// ArtifactType marks the manifest. Nodes of earlier releases refuse it, because its layers have no
-// title either. They would keep the files twice.
+// ArtifactType marks the manifest.
 const ArtifactType = "application/vnd.shoal.draft.v1"
 
 // MaxFiles is the highest number of layers that nodes accept.

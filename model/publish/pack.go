@@ -53,8 +53,11 @@ type PackConfig struct {
 	Tag string
 	// Previous are tags whose layers are reused even if they are not among the newest of the repository.
 	Previous []string
-	// Lender is read instead of Source, as far as it has the same files. It may be nil.
-	Lender *Lender
+	// Lenders are read instead of Source, as far as they have the same files.
+	Lenders Lenders
+	// Nearby opens a copy of the files, which all need a hash as their checksum. It may be nil. Source is
+	// read only where this fails, or has wrong bytes.
+	Nearby OpenFunc
 	// AllowIncomplete packs the model even if parts of it seem to be missing. See IncompleteError and ErrAmbiguous.
 	AllowIncomplete bool
 	// Rules are the packing rules. The source has to choose its files by the same ones.
@@ -103,6 +106,8 @@ type PackResult struct {
 	Rules model.Rules
 	// LayersReused is the number of layers that the repository had already.
 	LayersReused int
+	// Unread are the layers that were taken from the repository or a proven Lender as they describe themselves.
+	Unread []model.Layer
 	// BytesRead is what was read from the source, BytesSent what was sent to the registry.
 	BytesRead, BytesSent int64
 	// HashedAll means that this call has computed the image's digest from the source alone. Otherwise it has believed
@@ -123,7 +128,8 @@ type packer struct {
 	groups       [][]model.File // the files of each layer
 	size         int64          // of all layers, in bytes
 	previous     []string       // see PackConfig
-	lender       *Lender        // may be nil
+	lenders      Lenders
+	nearby       OpenFunc // may be nil
 	inRepository *repositoryLayers
 	expected     []ocispec.Descriptor // see findExpectedLayers
 	tagLooksSame bool                 // the tag is kept, and its files have the same paths and sizes
@@ -153,7 +159,7 @@ func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 	}
 	p := &packer{
 		source: cfg.Source, target: cfg.Target, log: cfg.Log, onProgress: cfg.Progress,
-		previous: cfg.Previous, lender: cfg.Lender,
+		previous: cfg.Previous, lenders: cfg.Lenders, nearby: cfg.Nearby,
 	}
 	if p.log == nil {
 		p.log = slog.New(slog.DiscardHandler)
@@ -220,6 +226,11 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 	})
 	if err != nil {
 		return nil, err
+	}
+	for i, layer := range result.Image.Layers {
+		if i >= len(p.layers) || p.reused[i] || layer.Digest != p.layers[i].Digest || layer.Root != p.layers[i].Root {
+			result.Unread = append(result.Unread, layer)
+		}
 	}
 	for _, reused := range p.reused {
 		if reused {

@@ -18,10 +18,10 @@ import (
 //
 //  1. The repository has a layer with the same checksums: nothing is read or sent.
 //  2. An interrupted Pack has uploaded it: nothing is read or sent.
-//  3. The Lender has the layer: it is read there, checked and mounted.
+//  3. A Lender has the layer: it is mounted, if necessary after it was read there and checked.
 //  4. The repository has a layer with the same paths and sizes: the files are read and compared.
 //  5. The expected image has lost only metadata: the files are read and hashed.
-//  6. The layer is read and sent.
+//  6. The layer is read and sent: from the copy nearby, or else from the source.
 func (p *packer) packLayer(ctx context.Context, i int) (model.Layer, error) {
 	if old, ok, err := p.inRepository.findSame(ctx, p.groups[i]); err != nil || ok {
 		return p.reuseLayer(i, old, err)
@@ -45,13 +45,13 @@ func (p *packer) packLayer(ctx context.Context, i int) (model.Layer, error) {
 		}
 		state.clear()
 	}
-	if lent, ok := p.lender.layerWith(p.groups[i]); ok {
+	if lent, ok := p.lenders.layerWith(p.groups[i]); ok {
 		layer, err := p.borrowLayer(ctx, i, lent, state)
 		if err == nil || ctx.Err() != nil {
 			return layer, err
 		}
 		// The error names another user's repository, so only the log gets it.
-		p.log.Warn("a layer cannot be borrowed", "repository", lent.repo.Name(), "error", err)
+		p.log.Warn("a layer cannot be borrowed", "repository", lent.Repository.Name(), "error", err)
 		p.dest.warn(layerName(p.layers[i]) + " is read from the source: its copy in the registry is wrong or unreadable")
 		state.clear()
 	}
@@ -63,6 +63,16 @@ func (p *packer) packLayer(ctx context.Context, i int) (model.Layer, error) {
 	if state.saved.Position == nil && p.hasExpectedLayer(ctx, i) {
 		if layer, ok, err := p.describeExpectedLayer(ctx, i, state); err != nil || ok {
 			return layer, err
+		}
+	}
+	if p.nearby != nil {
+		layer, err := p.uploadLayer(ctx, i, nearbyCopy{p.groups[i], p.nearby}, state)
+		if _, ofRegistry := errors.AsType[*registry.Error](err); err == nil || ofRegistry || ctx.Err() != nil {
+			return layer, err
+		}
+		p.log.Warn("a layer is read from the source, because its copy nearby fails", "layer", layerName(p.layers[i]), "error", err)
+		if state, err = p.state.openLayerState(p.groups[i]); err != nil {
+			return model.Layer{}, err
 		}
 	}
 	return p.uploadLayer(ctx, i, p.source, state)
@@ -78,7 +88,7 @@ func (p *packer) missingBytes(ctx context.Context) (size int64, err error) {
 		if err != nil {
 			return 0, err
 		}
-		if !there && !p.hasExpectedLayer(ctx, i) {
+		if _, isLent := p.lenders.layerWith(files); !there && !isLent && !p.hasExpectedLayer(ctx, i) {
 			size += p.layers[i].Size
 		}
 	}

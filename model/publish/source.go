@@ -24,6 +24,22 @@ type Source interface {
 	Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error)
 }
 
+// OpenFunc is like the method Open of a Source.
+type OpenFunc func(ctx context.Context, f model.File, offset int64) (io.ReadCloser, error)
+
+// nearbyCopy is a Source with the list of another one.
+type nearbyCopy struct {
+	files []model.File
+	open  OpenFunc
+}
+
+func (c nearbyCopy) List(context.Context) ([]model.File, error) { return c.files, nil }
+
+func (c nearbyCopy) Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
+	i, _ := slices.BinarySearchFunc(c.files, path, func(f model.File, path string) int { return cmp.Compare(f.Path, path) })
+	return c.open(ctx, c.files[i], offset) // a layer's files are sorted, and it opens no others
+}
+
 // ListFor lists a source that has to give the image expect, or a new one if that is "". An existing
 // image may have been packed from objects that List refuses today.
 func ListFor(ctx context.Context, source Source, expect digest.Digest) ([]model.File, error) {

@@ -40,6 +40,9 @@ func NewUploads(cfg UploadConfig) *Uploads {
 	return &Uploads{budget: upload.NewBudget(most), most: most, wanted: cfg.Most, noBBR: cfg.NoBBR}
 }
 
+// Most returns how many layers fit the budget.
+func (u *Uploads) Most() int { return u.most }
+
 // setUploads applies the fields of PackConfig or CopyConfig with these names.
 func (d *destination) setUploads(uploads *Uploads, parallel int, inTurns bool) {
 	if uploads == nil {

@@ -168,7 +168,10 @@ type ModelReplicaStatus struct {
 	// Whether a node is downloading the model. Meanwhile, copies to registries that no cluster needs have to wait.
 	// +optional
 	Downloading bool `json:"downloading,omitempty"`
-	// Why no node gets the draft that spec.reference names. The hub then lets Pods wait for the image.
+	// What has become of the draft that spec.reference names. It is empty until the cluster has looked for a node.
+	// +optional
+	Draft DraftState `json:"draft,omitempty"`
+	// Why no node gets the draft at the moment.
 	// +optional
 	DraftProblem string `json:"draftProblem,omitempty"`
 	// The Pods that use each of spec.earlierImages. An image is missing until they are counted.
@@ -180,3 +183,15 @@ type ModelReplicaStatus struct {
 	// +listMapKey=type
 	Conditions []metav1.Condition `json:"conditions,omitempty"`
 }
+
+// DraftState is one of Unwanted (no node is chosen for a Pod), Fetching, Delivered (a node has had all of it), and Wrong
+// (a file does not have its checksum).
+type DraftState string
+
+// The states of a draft.
+const (
+	DraftUnwanted  DraftState = "Unwanted"
+	DraftFetching  DraftState = "Fetching"
+	DraftDelivered DraftState = "Delivered"
+	DraftWrong     DraftState = "Wrong"
+)

@@ -79,6 +79,15 @@
       some of its namespaces.
     who: nobody
     do: Look at the condition or cluster that the message names. It may have a problem.
+  - name: Queued
+    in: "`SourceResolved`, `Packaged`"
+    means: Shoal is working on as many models of this kind as it does at a time. The message names [the queue](first-pod.md#many-models-at-once).
+    who: nobody
+  - name: SourcePauses
+    in: "`SourceResolved`, `Packaged`"
+    means: The source limits the rate of requests, or fails. The message says until when Shoal waits.
+    who: nobody
+    do: A token raises the limits of a model hub.
   - name: Paused
     in: most conditions
     means: "`spec.paused` is true, so Shoal starts nothing new."

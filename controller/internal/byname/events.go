@@ -65,8 +65,10 @@ func (r *request) describe(md *v1alpha1.ModelDistribution, enlarge string) note 
 	failed := failure(md)
 	if failed == nil {
 		progress := ""
-		if d := md.Status.Draft; d != nil && d.Digest != "" {
-			progress = ": the Pod's node fetches it while it is packed"
+		if delay := delayOf(md); delay != "" {
+			progress = ": " + conditions.Truncate(delay, conditions.MaxMessageBytes*2/3)
+		} else if d := md.Status.Draft; d != nil && d.Digest != "" {
+			progress = ": the Pod's node fetches it before it is packed"
 		} else if p := md.Status.Packing; p != nil && p.TotalBytes > 0 {
 			progress = fmt.Sprintf(": %d%% packed", min(4, 5*(p.DoneBytes+p.ReusedBytes)/p.TotalBytes)*20)
 		}
@@ -87,6 +89,15 @@ func (r *request) describe(md *v1alpha1.ModelDistribution, enlarge string) note 
 	advice += tenant.WhoActs(failed.Message + advice)
 	cause := conditions.Truncate(failed.Message, max(conditions.MaxMessageBytes-len(advice), shortestCause))
 	return note{reason: reasonFailed, message: cause + advice}
+}
+
+// delayOf returns the queue or the limit of the source that holds md up, or "".
+func delayOf(md *v1alpha1.ModelDistribution) string {
+	c := apimeta.FindStatusCondition(md.Status.Conditions, v1alpha1.ConditionPackaged)
+	if c != nil && (c.Reason == conditions.ReasonQueued || c.Reason == conditions.ReasonSourcePauses) {
+		return c.Message
+	}
+	return ""
 }
 
 // shortestCause is how many bytes of a failure an Event has at least.
@@ -131,7 +142,7 @@ func (e *podEvents) record(notes []note, now time.Time) (unfinished bool) {
 		// The ID of a request follows in brackets, and changes with each try. The recorder takes Events with the same
 		// action for repetitions, and drops their message.
 		gist := n.message
-		if n.reason == reasonFailed {
+		if n.reason == reasonFailed || n.reason == reasonPreparing {
 			gist, _, _ = strings.Cut(gist, " (")
 		}
 		key := toldNote{n.pod.UID, "Use-" + digest.FromString(gist).Encoded()[:8]}

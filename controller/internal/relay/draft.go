@@ -1,12 +1,10 @@
 package relay
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/docker/go-units"
@@ -16,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/publish"
 )
 
 const (
@@ -23,17 +22,17 @@ const (
 	minBytes = 32 << 20
 	// maxUnhashed limits the files without a sha256, which have to be read first. The source keeps as much in memory.
 	maxUnhashed = 32 << 20
-	// parallelReads is how many of them are read at once.
-	parallelReads = 8
+	// parallelReads is how many files are asked for at once.
+	parallelReads = 16
 )
 
 // Source is a listed model on a model hub.
 type Source interface {
-	// OpenHead opens a file, and may keep a small one in memory.
-	OpenHead(ctx context.Context, path string) (io.ReadCloser, error)
-	// OpenRange returns n bytes of a file, and requests no others. If the server ignores ranges, the error
-	// of Read is errors.ErrUnsupported.
+	// OpenRange returns n bytes of a file. It may keep a small file in memory, and requests no other bytes of a large
+	// one. If the server ignores ranges for that, the error of Read is errors.ErrUnsupported.
 	OpenRange(ctx context.Context, path string, offset, n int64) (io.ReadCloser, error)
+	// KeptBytes returns the size of the files in memory.
+	KeptBytes() int64
 }
 
 // Unsuited says why a model gets no draft. Another try would give the same result.
@@ -48,10 +47,15 @@ type Draft struct {
 	Digest digest.Digest
 	Bytes  int64
 
+	id       string
+	memory   int64
 	manifest []byte
 	source   Source
 	files    map[digest.Digest]draft.File
 }
+
+// Reference returns the name under which nodes fetch d.
+func (d *Draft) Reference() string { return draft.Reference(d.id, d.Digest) }
 
 // CheckFiles returns an Unsuited unless the list of a model allows a draft.
 func CheckFiles(files []model.File) error {
@@ -77,8 +81,9 @@ func hasSHA256(f model.File) bool {
 	return d.Validate() == nil && d.Algorithm() == digest.SHA256
 }
 
-// NewDraft describes files that have passed CheckFiles. The error is an Unsuited, or one of the source.
-func NewDraft(ctx context.Context, source Source, listed []model.File) (*Draft, error) {
+// NewDraft describes files that have passed CheckFiles. id is the result of draft.ID. It reads a byte of each file,
+// because the nodes may get the others with another namespace's login. The error is an Unsuited, or one of the source.
+func NewDraft(ctx context.Context, id string, source Source, listed []model.File) (*Draft, error) {
 	files := make([]draft.File, len(listed))
 	err := concurrent.Times(ctx, len(files), parallelReads, func(ctx context.Context, i int) (err error) {
 		files[i] = draft.File{Path: listed[i].Path, Size: listed[i].Size}
@@ -88,15 +93,11 @@ func NewDraft(ctx context.Context, source Source, listed []model.File) (*Draft, 
 	if err != nil {
 		return nil, err
 	}
-	d := &Draft{manifest: draft.Manifest(files), source: source, files: map[digest.Digest]draft.File{}}
-	d.Digest = digest.FromBytes(d.manifest)
+	d := &Draft{id: id, manifest: draft.Manifest(files), source: source, files: map[digest.Digest]draft.File{}}
+	d.Digest, d.memory = digest.FromBytes(d.manifest), draftMemory+source.KeptBytes()
 	for _, f := range files {
 		d.files[f.SHA256] = f
 		d.Bytes += f.Size
-	}
-	largest := slices.MaxFunc(files, func(a, b draft.File) int { return cmp.Compare(a.Size, b.Size) })
-	if err := checkRanges(ctx, source, largest.Path); err != nil {
-		return nil, err
 	}
 	return d, nil
 }
@@ -104,13 +105,13 @@ func NewDraft(ctx context.Context, source Source, listed []model.File) (*Draft, 
 // sha256Of reads a file unless its source lists the sha256. Hugging Face has only git's hash for small files.
 func sha256Of(ctx context.Context, source Source, f model.File) (digest.Digest, error) {
 	if hasSHA256(f) {
-		return digest.Digest(f.Checksum), nil
+		return digest.Digest(f.Checksum), checkRanges(ctx, source, f)
 	}
 	want, isOfGit := strings.CutPrefix(f.Checksum, "git-blob:")
 	if !isOfGit {
 		return "", Unsuited(fmt.Sprintf("its source lists no checksum for %.200q", f.Path))
 	}
-	content, err := source.OpenHead(ctx, f.Path)
+	content, err := source.OpenRange(ctx, f.Path, 0, f.Size)
 	if err != nil {
 		return "", err
 	}
@@ -119,15 +120,18 @@ func sha256Of(ctx context.Context, source Source, f model.File) (digest.Digest, 
 	if _, err := io.CopyN(io.MultiWriter(ofGit, sum.Hash()), content, f.Size); err != nil {
 		return "", err
 	}
-	if !strings.EqualFold(fmt.Sprintf("%x", ofGit.Sum(nil)), want) {
-		return "", fmt.Errorf("the file %.200q does not have the checksum that its source lists", f.Path)
+	if got := fmt.Sprintf("%x", ofGit.Sum(nil)); !strings.EqualFold(got, want) {
+		return "", &publish.ChecksumError{Path: f.Path, Scheme: "git-blob", Want: want, Got: got}
 	}
 	return sum.Digest(), nil
 }
 
 // checkRanges reads the second byte of a file. A source without ranges would send it from its start for each request.
-func checkRanges(ctx context.Context, source Source, path string) error {
-	content, err := source.OpenRange(ctx, path, 1, 1)
+func checkRanges(ctx context.Context, source Source, f model.File) error {
+	if f.Size == 0 {
+		return nil
+	}
+	content, err := source.OpenRange(ctx, f.Path, min(f.Size-1, 1), 1)
 	if err != nil {
 		return err
 	}

@@ -1,19 +1,22 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 
-	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/model/source/modelhub"
+	"github.com/shoal-project/shoal/model/source/remote"
 )
 
 // Path is where the Relay has to be served. The id of a draft follows it, and then its repository.
@@ -36,12 +39,17 @@ func (r *Relay) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	id, _, _ := strings.Cut(target.Repository, "/")
-	o := r.find(id)
-	if o == nil { // a refusal would end the downloads that wait for a restarted controller
+	d, _ := target.Digest()
+	offers := slices.DeleteFunc(r.find(id), func(o *offer) bool {
+		_, isFile := o.files[d]
+		return !isFile && o.Digest != d
+	})
+	if len(offers) == 0 { // a refusal would end the downloads that wait for a restarted controller
 		pullapi.WriteError(w, http.StatusServiceUnavailable, "UNAVAILABLE", "the hub does not offer this draft now")
 		return
 	}
-	d, _ := target.Digest()
+	// The first to ask pays for the bytes, as long as its login works.
+	o := slices.MinFunc(offers, func(a, b *offer) int { return cmp.Or(a.trouble()-b.trouble(), a.since.Compare(b.since)) })
 	file, isFile := o.files[d]
 	switch {
 	case target.Kind == pullapi.Manifests && d == o.Digest:
@@ -51,15 +59,14 @@ func (r *Relay) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case req.Method == http.MethodHead:
 		pullapi.HeadBlob(w, d, file.Size)
 	default:
-		r.sendFile(w, req, o, d)
+		sendFile(w, req, &sourceFile{offer: o, sharers: offers, file: file, header: req.Header.Get("Range")})
 	}
 }
 
-func (r *Relay) sendFile(w http.ResponseWriter, req *http.Request, o *offer, d digest.Digest) {
-	blob := &sourceFile{relay: r, offer: o, file: o.files[d], header: req.Header.Get("Range")}
+func sendFile(w http.ResponseWriter, req *http.Request, blob *sourceFile) {
 	defer blob.Close()
 	req.Header.Del("If-Range") // the content of a digest never changes
-	_, err := pullapi.ServeBlob(w, req, d, blob)
+	_, err := pullapi.ServeBlob(w, req, blob.file.SHA256, blob)
 	if _, isBroken := errors.AsType[*pullapi.BrokenError](err); isBroken {
 		panic(http.ErrAbortHandler)
 	}
@@ -74,10 +81,10 @@ var buffers = sync.Pool{New: func() any { return new([256 << 10]byte) }}
 
 // sourceFile is the pullapi.Blob of one request.
 type sourceFile struct {
-	relay  *Relay
-	offer  *offer
-	file   draft.File
-	header string // Range
+	offer   *offer   // whose login reads the file
+	sharers []*offer // all that have the file
+	file    draft.File
+	header  string // Range
 
 	content io.ReadCloser
 	first   []byte // what Wait has read
@@ -92,11 +99,12 @@ func (s *sourceFile) Wait(ctx context.Context, _ int64) error {
 	if err != nil {
 		return err
 	}
-	if s.content, err = s.offer.source.OpenRange(ctx, s.file.Path, off, n); err != nil {
-		return err
-	}
 	s.first = make([]byte, min(n, 1))
-	_, err = io.ReadFull(s.content, s.first)
+	s.content, err = s.offer.source.OpenRange(remote.OnPause(ctx, s.offer.pause.Note), s.file.Path, off, n)
+	if err == nil {
+		_, err = io.ReadFull(s.content, s.first)
+	}
+	s.offer.isRefused.Store(modelhub.IsDenied(err))
 	return err
 }
 
@@ -115,7 +123,9 @@ func (s *sourceFile) CopyRange(_ context.Context, w io.Writer, _, n int64) error
 		if _, err := w.Write(buf[:got]); err != nil {
 			return err
 		}
-		s.relay.noteSent(s.offer, got)
+		for _, o := range s.sharers {
+			o.noteSent(got)
+		}
 		n -= int64(got)
 	}
 	return nil

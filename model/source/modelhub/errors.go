@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -87,6 +88,13 @@ type failure struct {
 	cause error // that of advice, or the error of the connection
 	// temporary is the result of IsTemporary for the last try.
 	temporary bool
+	status    int // of its answer, or 0
+}
+
+// IsDenied reports whether a hub has answered that something is not there, or not for this token.
+func IsDenied(err error) bool {
+	f, ok := errors.AsType[*failure](err)
+	return ok && slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound}, f.status)
 }
 
 // MayPass reports whether the hub did not answer, failed, or limited the rate.
@@ -107,7 +115,7 @@ func (s hubErrors) Explain(path string, tries int, err error) error {
 	address := s.cfg.Endpoint
 	if refused, ok := errors.AsType[*refusal](err); ok {
 		advice, f.cause = s.advice(path, refused)
-		address = cmp.Or(refused.redirectedTo, address)
+		address, f.status = cmp.Or(refused.redirectedTo, address), refused.status
 		about = append(about, strings.TrimSpace(fmt.Sprintf("status %d %s", refused.status, refused.code)))
 		if refused.requestID != "" {
 			about = append(about, "request "+refused.requestID)

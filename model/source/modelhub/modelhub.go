@@ -88,7 +88,7 @@ type file struct {
 	path     string
 	size     int64  // bytes
 	checksum string // as in model.File
-	inGit    bool   // whether Hugging Face has the file outside its storage
+	inGit    bool   // whether the hub has the file outside its storage
 	*location
 }
 

@@ -48,6 +48,7 @@ type tree struct {
 	Files []struct {
 		Path, Type, Sha256 string
 		Size               int64
+		IsLFS              bool
 		Revision           string // the last commit that changed the file
 	}
 	// LatestCommitter describes the listed commit. Its ID is sometimes empty.
@@ -75,7 +76,7 @@ func listModelScope(ctx context.Context, s *Source, l *listing) (commit string, 
 
 func (t tree) addTo(l *listing) error {
 	for _, e := range t.Files {
-		f := file{path: e.Path, size: e.Size}
+		f := file{path: e.Path, size: e.Size, inGit: !e.IsLFS && e.Size <= maxKept} // a mirror may omit IsLFS
 		if e.Sha256 != "" {
 			f.checksum = "sha256:" + strings.ToLower(e.Sha256)
 		}

@@ -62,30 +62,45 @@ func (s *Source) Open(ctx context.Context, path string, offset int64) (io.ReadCl
 
 // OpenHead opens a file for publish.Check. It does not read ahead in the hub's storage.
 func (s *Source) OpenHead(ctx context.Context, path string) (io.ReadCloser, error) {
-	d, err := s.newDownload(ctx, path, 0, s.cfg.OpenHead)
-	if err != nil {
+	if err := s.keepIfSmall(ctx, path); err != nil {
 		return nil, err
 	}
+	return s.newDownload(ctx, path, 0, s.cfg.OpenHead)
+}
+
+// keepIfSmall reads a file outside the hub's storage into memory, if there is room. Each request for such a file counts
+// twice, because Hugging Face redirects to itself. ModelScope sends all of it for each range.
+func (s *Source) keepIfSmall(ctx context.Context, path string) error {
+	d, err := s.newDownload(ctx, path, 0, s.cfg.OpenHead)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = d.Close() }()
 	if !d.inGit || d.content.Load() != nil || d.size > maxKept {
-		return d, nil
+		return nil
 	}
 	if s.keptBytes.Add(d.size) > maxKept {
 		s.keptBytes.Add(-d.size)
-		return d, nil
+		return nil
 	}
-	// Such a file costs two requests, because Hugging Face redirects to itself. So it is read once.
-	defer func() { _ = d.Close() }()
 	content := make([]byte, d.size)
 	if _, err := io.ReadFull(d, content); err != nil {
-		return nil, err
+		s.keptBytes.Add(-d.size)
+		return err
 	}
 	d.content.Store(&content)
-	return io.NopCloser(bytes.NewReader(content)), nil
+	return nil
 }
 
-// OpenRange returns n bytes of a file, with one request for just these. If the server ignores ranges, the
-// error of Read is errors.ErrUnsupported.
+// KeptBytes returns how much memory the small files take.
+func (s *Source) KeptBytes() int64 { return s.keptBytes.Load() }
+
+// OpenRange returns n bytes of a file. If the hub's storage has the file, it requests just these. If that
+// ignores ranges, the error of Read is errors.ErrUnsupported.
 func (s *Source) OpenRange(ctx context.Context, path string, offset, n int64) (io.ReadCloser, error) {
+	if err := s.keepIfSmall(ctx, path); err != nil {
+		return nil, err
+	}
 	d, err := s.newDownload(ctx, path, offset, nil)
 	if err != nil {
 		return nil, err
@@ -97,7 +112,28 @@ func (s *Source) OpenRange(ctx context.Context, path string, offset, n int64) (i
 		return io.NopCloser(bytes.NewReader((*content)[offset:][:n])), nil
 	}
 	untilEnd := remote.File{Name: d.path, Size: offset + n, Errors: hubErrors{s}, Request: d.requestRange}
+	if d.inGit {
+		untilEnd.Request = d.requestRest
+	}
 	return s.cfg.OpenStream(ctx, untilEnd, offset), nil
+}
+
+// Probe requests the first byte of a file of a commit, and so shows whether the token may read it. The file must
+// not be empty. It needs no List.
+func (s *Source) Probe(ctx context.Context, commit, path string) error {
+	at, err := url.Parse(s.cfg.Endpoint + s.hub.fileURL(s.cfg.Model, commit, path))
+	if err != nil {
+		return err
+	}
+	return s.cfg.Repeat(ctx, path, hubErrors{s}, func(ctx context.Context, _ func()) error {
+		answer, _, err := s.sendRequest(ctx, at, "bytes=0-0", nil)
+		if err != nil {
+			return err
+		}
+		defer answer.Body.Close()
+		_, err = io.ReadFull(answer.Body, make([]byte, 1))
+		return err
+	})
 }
 
 // download is an open file.

@@ -3,7 +3,6 @@ package remote
 import (
 	"context"
 	"io"
-	"time"
 
 	"github.com/shoal-project/shoal/internal/transfer/pace"
 	"github.com/shoal-project/shoal/internal/transfer/readahead"
@@ -28,12 +27,8 @@ func (o *Options) Open(ctx context.Context, f File, offset int64) io.ReadCloser 
 	if tuner == nil {
 		tuner = readahead.NewTuner(readahead.Limits{Least: o.ReadAhead, Most: o.ReadAhead})
 	}
-	opened := time.Now()
 	// A range takes as many requests as necessary.
 	fetch := func(ctx context.Context, offset int64, buf []byte, arrived func(n int)) error {
-		if err := pace.AwaitGate(ctx, pace.Part{Opened: opened, Offset: offset, Bytes: len(buf)}); err != nil {
-			return err
-		}
 		got, transfer := 0, &pace.Transfer{Size: offset + int64(len(buf))}
 		return o.repeatWatched(ctx, f.Name, f, transfer, func(ctx context.Context, alive func()) error {
 			body, err := f.Request(ctx, offset+int64(got), len(buf)-got)

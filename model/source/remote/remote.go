@@ -159,7 +159,9 @@ func (o *Options) repeat(ctx context.Context, about string, errs Errors, try fun
 		} else if attempt.Pause() >= longPause {
 			o.Log.Warn("a request to the source has failed: waiting", "seconds", seconds())
 		}
-		o.Log.Debug("a request to the source is repeated", "about", about, "try", tries, "error", errs.Explain(about, tries, err))
+		pause := Pause{Err: errs.Explain(about, tries, err), Tries: tries, Until: time.Now().Add(attempt.Pause())}
+		o.Log.Debug("a request to the source is repeated", "about", about, "try", tries, "error", pause.Err)
+		notePause(ctx, pause)
 	}
 	return ctx.Err()
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"math"
-	"time"
 
 	"github.com/shoal-project/shoal/internal/transfer/pace"
 )
@@ -13,7 +12,7 @@ import (
 // OpenStream is like Open, but sends one request for the rest of the file, and another one only
 // after a failure. It suits servers that limit the rate of requests.
 func (o *Options) OpenStream(ctx context.Context, f File, offset int64) io.ReadCloser {
-	return &stream{options: o, file: f, ctx: ctx, opened: time.Now(), offset: offset, length: func(int64, int) int64 {
+	return &stream{options: o, file: f, ctx: ctx, offset: offset, length: func(int64, int) int64 {
 		return math.MaxInt
 	}}
 }
@@ -21,7 +20,7 @@ func (o *Options) OpenStream(ctx context.Context, f File, offset int64) io.ReadC
 // OpenHead is like Open, for a reader that will stop early. It requests at most twice as many bytes
 // as the reader asks for.
 func (o *Options) OpenHead(ctx context.Context, f File, offset int64) io.ReadCloser {
-	return &stream{options: o, file: f, ctx: ctx, opened: time.Now(), offset: offset, length: func(at int64, wanted int) int64 {
+	return &stream{options: o, file: f, ctx: ctx, offset: offset, length: func(at int64, wanted int) int64 {
 		return max(int64(wanted), at-offset)
 	}}
 }
@@ -31,7 +30,6 @@ type stream struct {
 	options *Options
 	file    File
 	ctx     context.Context // io.Reader has no parameter for it
-	opened  time.Time
 	// length returns how many bytes to request from at on, if the reader wants some.
 	length func(at int64, wanted int) int64
 
@@ -53,9 +51,6 @@ func (s *stream) Read(p []byte) (n int, err error) {
 		n, err = s.readOnce(p)
 		return err
 	})
-	if err == nil { // only now is the number known
-		err = pace.AwaitGate(s.ctx, pace.Part{Opened: s.opened, Offset: s.offset, Bytes: n})
-	}
 	return n, err
 }
 

@@ -1360,8 +1360,8 @@ spec:
                     pattern: ^sha256:[0-9a-f]{64}$
                     type: string
                   givenUp:
-                    description: Whether the cluster could not fetch the draft. The
-                      hub makes no further one for this packing.
+                    description: Whether the hub makes no further draft for this packing,
+                      because a file was wrong or most are packed.
                     type: boolean
                   notUsed:
                     description: Why Pods wait for the packing instead.

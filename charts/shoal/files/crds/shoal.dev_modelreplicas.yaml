@@ -470,9 +470,12 @@ spec:
                 description: Whether a node is downloading the model. Meanwhile, copies
                   to registries that no cluster needs have to wait.
                 type: boolean
+              draft:
+                description: What has become of the draft that spec.reference names.
+                  It is empty until the cluster has looked for a node.
+                type: string
               draftProblem:
-                description: Why no node gets the draft that spec.reference names.
-                  The hub then lets Pods wait for the image.
+                description: Why no node gets the draft at the moment.
                 type: string
               earlierImages:
                 additionalProperties:

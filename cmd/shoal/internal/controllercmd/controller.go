@@ -115,7 +115,7 @@ The controller uses the API server of --kubeconfig, or that of the cluster in wh
 	fl.StringVar(&f.region, "region", "", "region of this cluster: it pulls models from the registry of its region, and a hub packs into that one")
 	fl.BoolVar(&f.leaderElect, "leader-elect", false, "wait until no other controller is active: needed for more than one replica")
 	fl.StringArrayVar(&f.reach, "reach", nil, flagvalue.ReachHelp)
-	fl.IntVar(&f.packs, "packs", 0, "number of models that are packed in parallel (0: 2, or 16 with --packer=job)")
+	fl.IntVar(&f.packs, "packs", 0, "number of models that are packed in parallel while no Pod waits for them (0: 2, or 16 with --packer=job)")
 	fl.IntVar(&f.copies, "copies", 8, "number of copies between registries that run in parallel")
 	uploads.RegisterFlags(fl, &f.uploads)
 	fl.DurationVar(&f.recheck, "recheck", 10*time.Minute, "how often the controller checks that registries still have their images")
@@ -211,6 +211,7 @@ func (f *controllerFlags) run(ctx context.Context, config *rest.Config, issuer *
 			return err
 		}
 		defer track.Close()
+		cfg.NodeTLS = f.ClientTLS(certs.Node)
 		if cfg.Member, err = f.memberConfig(ctx, track); err != nil {
 			return err
 		}
