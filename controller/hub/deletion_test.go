@@ -28,14 +28,14 @@ func TestDeletionSparesLateUsers(t *testing.T) {
 			registries.SetDefaultRegistry(md)
 			o, err := s.observe(t.Context(), md)
 			must(t, err)
-			for range cap(s.copies.slots) {
-				s.copies.slots <- struct{}{}
+			for range cap(s.copies.slots[laneOrdinary]) {
+				s.copies.slots[laneOrdinary] <- struct{}{}
 			}
 			s.startDeletingImages(md, o, nil)
 			late.Name = "late"
 			change(late)
 			s.create(late)
-			<-s.copies.slots
+			<-s.copies.slots[laneOrdinary]
 			s.copies.wait()
 			s.stores(md, md.Status.Digest, true)
 		})

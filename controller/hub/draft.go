@@ -108,6 +108,9 @@ func (h *reconciler) startDrafting(md *v1alpha1.ModelDistribution, o observed) {
 			defer cancel()
 			return h.newPackRun(md, o, 0, nil).makeDraft(ctx)
 		}
+		if !packing.IsWrongAtSource(d.making.Err) { // the source answers again, so the packing should not read much of it
+			h.drafts.retryNow(operationKey{md.UID, draftOperation}, o.packing.Listed)
+		}
 		input := fmt.Sprint(packInput(&md.Spec), md.Status.Recorded)
 		h.drafts.ensureStarted(operationKey{md.UID, draftOperation}, input, h.rereadSecretsOnError(md.Namespace, work))
 	}

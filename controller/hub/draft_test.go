@@ -2,6 +2,7 @@ package hub
 
 import (
 	"bytes"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/relay"
+	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
@@ -22,7 +24,7 @@ const draftedSize = 32 << 20
 // newDraftSite returns a site with a model that is large enough for a draft, and the object of its annotation.
 func newDraftSite(t *testing.T, kind modeluse.Kind) (s *site, md *v1alpha1.ModelDistribution, commit string) {
 	s = newSite(t)
-	s.cfg.Drafts = Drafts{Relay: new(relay.Relay), Endpoints: []string{s.source.HuggingFace, s.source.ModelScope}}
+	s.cfg.Drafts = Drafts{Relay: new(relay.Relay)}
 	commit = s.source.Commit(siteModel, map[string][]byte{siteWeights: bytes.Repeat([]byte("w"), draftedSize), "notes.txt": []byte("notes")})
 	if md = s.named(kind); kind == modeluse.ModelScope {
 		md.Spec.ModelSource.ModelScope.Endpoint = v1alpha1.Endpoint(s.source.ModelScope)
@@ -93,7 +95,7 @@ func TestModelsWithoutDraft(t *testing.T) {
 	for why, change := range map[string]func(*site, *v1alpha1.ModelDistribution){
 		"smaller than":      func(s *site, _ *v1alpha1.ModelDistribution) { s.commit("a") },
 		"is off":            func(s *site, _ *v1alpha1.ModelDistribution) { s.cfg.Drafts = Drafts{Off: "it is off"} },
-		"its endpoint":      func(s *site, _ *v1alpha1.ModelDistribution) { s.cfg.Drafts.Endpoints = nil },
+		"its endpoint":      func(s *site, _ *v1alpha1.ModelDistribution) { s.packer.Catalog.Endpoints = nil },
 		"gated":             func(s *site, _ *v1alpha1.ModelDistribution) { s.source.Restrict(siteModel, modelhubtest.Gated) },
 		"it cannot be made": func(_ *site, md *v1alpha1.ModelDistribution) { md.Spec.MaxBytes = new(int64(1 << 20)) },
 		"image volumes":     func(_ *site, md *v1alpha1.ModelDistribution) { md.Spec.Targets.Clusters.Volume = v1alpha1.VolumeImage },
@@ -119,7 +121,7 @@ func TestModelsWithoutDraft(t *testing.T) {
 
 // withDraft returns what is observed of a cluster that has had a draft of 100 bytes for a minute.
 func withDraft(change func(*observed, *shoalv1alpha1.ModelReplicaStatus)) observed {
-	reference := draft.Reference("uid", "prod/m", image)
+	reference := draft.Reference("id", image)
 	r := &shoalv1alpha1.ModelReplica{}
 	o := observed{now: now, clusters: []observedCluster{{name: "hub", chosen: true, hasReplica: true, replica: r, reference: reference}}}
 	o.draft = observedDraft{
@@ -137,6 +139,7 @@ func TestWhenADraftIsReplaced(t *testing.T) {
 		isKept           bool
 	}{
 		"it is being sent":             {time.Second, time.Hour, shoalv1alpha1.ModelReplicaStatus{}, true},
+		"its Pods run":                 {time.Second, time.Second, shoalv1alpha1.ModelReplicaStatus{}, false},
 		"nobody needs it":              {time.Minute, time.Second, shoalv1alpha1.ModelReplicaStatus{}, false},
 		"nodes share it":               {time.Minute, time.Minute, shoalv1alpha1.ModelReplicaStatus{Downloading: true}, true},
 		"a node never gets to its end": {time.Hour, time.Hour, shoalv1alpha1.ModelReplicaStatus{Downloading: true}, false},
@@ -145,6 +148,7 @@ func TestWhenADraftIsReplaced(t *testing.T) {
 		o := withDraft(func(o *observed, status *shoalv1alpha1.ModelReplicaStatus) {
 			o.packed, o.clusters[0].otherImage, o.draft.traffic.Last, *status = image, true, now.Add(-tc.lastByte), tc.status
 		})
+		o.hasWaitingPod = name != "its Pods run"
 		o.decideDraft(&v1alpha1.ModelDistribution{Status: v1alpha1.ModelDistributionStatus{Conditions: []metav1.Condition{
 			{Type: v1alpha1.ConditionPackaged, Reason: conditions.ReasonDone, LastTransitionTime: metav1.NewTime(now.Add(-tc.packed))},
 		}}})
@@ -154,24 +158,113 @@ func TestWhenADraftIsReplaced(t *testing.T) {
 	}
 }
 
+// TestWhenThePackingWaits: it reads the source only if no node is likely to get the files.
+func TestWhenThePackingWaits(t *testing.T) {
+	const never = 0
+	for name, tc := range map[string]struct {
+		state             shoalv1alpha1.DraftState
+		offered, lastByte time.Duration // ago
+		isRefused, waits  bool
+	}{
+		"the cluster has not chosen yet":       {"", 30 * time.Second, never, false, true},
+		"the cluster never reports":            {"", time.Hour, never, false, false},
+		"a node may still be chosen":           {shoalv1alpha1.DraftUnwanted, time.Second, never, false, true},
+		"the Pod is not steered":               {shoalv1alpha1.DraftUnwanted, 3 * time.Second, never, false, false},
+		"another namespace's node fetches it":  {shoalv1alpha1.DraftUnwanted, time.Hour, 5 * time.Second, false, true},
+		"a node fetches it":                    {shoalv1alpha1.DraftFetching, time.Hour, time.Second, false, true},
+		"the mirror starts":                    {shoalv1alpha1.DraftFetching, 50 * time.Second, never, false, true},
+		"the mirror never reaches the hub":     {shoalv1alpha1.DraftFetching, 2 * time.Minute, never, false, false},
+		"an outage in the middle":              {shoalv1alpha1.DraftFetching, time.Hour, 5 * time.Minute, false, true},
+		"an outage without an end":             {shoalv1alpha1.DraftFetching, time.Hour, 20 * time.Minute, false, false},
+		"the source refuses the namespace now": {shoalv1alpha1.DraftFetching, time.Hour, time.Second, true, false},
+		"a node has it":                        {shoalv1alpha1.DraftDelivered, time.Hour, time.Second, false, false},
+	} {
+		d := observedDraft{state: tc.state, traffic: relay.Traffic{Since: now.Add(-tc.offered), IsRefused: tc.isRefused}}
+		if tc.lastByte != never {
+			d.traffic.Last = now.Add(-tc.lastByte)
+		}
+		if d.isOnItsWay(now) != tc.waits {
+			t.Errorf("%s: the packing should wait: %t", name, tc.waits)
+		}
+	}
+}
+
 func TestWhenADraftIsGivenUp(t *testing.T) {
 	for name, tc := range map[string]struct {
-		offered time.Duration // ago
-		sent    int64
-		want    bool
+		state        shoalv1alpha1.DraftState
+		sent, packed int64 // of 100 bytes
+		want         bool
 	}{
-		"the problem may be from before a restart": {time.Second, 0, false},
-		"an earlier release fetches nothing":       {time.Minute, 0, true},
-		"an outage in the middle":                  {time.Minute, 50, false},
-		"all was sent in vain":                     {time.Minute, 100, true},
+		"the region has no mirror":            {shoalv1alpha1.DraftFetching, 0, 0, false},
+		"an outage in the middle":             {shoalv1alpha1.DraftFetching, 50, 90, false},
+		"some bytes were sent twice":          {shoalv1alpha1.DraftFetching, 150, 0, false},
+		"a file is wrong":                     {shoalv1alpha1.DraftWrong, 100, 0, true},
+		"a node may still come":               {shoalv1alpha1.DraftUnwanted, 0, 40, false},
+		"a node would get the layers sooner":  {shoalv1alpha1.DraftUnwanted, 0, 60, true},
+		"the packing reads it from that node": {shoalv1alpha1.DraftDelivered, 100, 60, false},
 	} {
-		o := withDraft(func(o *observed, status *shoalv1alpha1.ModelReplicaStatus) {
-			o.draft.isWanted, status.DraftProblem = true, "it fails"
-			o.draft.traffic = relay.Traffic{Since: now.Add(-tc.offered), Bytes: tc.sent}
+		o := withDraft(func(o *observed, _ *shoalv1alpha1.ModelReplicaStatus) {
+			o.draft.isWanted, o.draft.state, o.draft.problem, o.draft.traffic.Bytes = true, tc.state, "it fails", tc.sent
+			o.packing = operationState{Running: true, Progress: packing.Progress{Done: tc.packed, Total: 100}}
 		})
 		var status v1alpha1.ModelDistributionStatus
 		if describeDraft(o, &status); status.Draft.GivenUp != tc.want || (status.Draft.Digest == "") != tc.want {
 			t.Errorf("%s: %+v", name, status.Draft)
+		}
+	}
+}
+
+// TestDraftWhileTheRegistryIsAway: the draft also finds the size, which the namespace's limit needs first.
+func TestDraftWhileTheRegistryIsAway(t *testing.T) {
+	s, from, commit := newDraftSite(t, modeluse.HuggingFace)
+	s.packer.Registries.BuiltIn = nil // any request fails
+	s.builtIn.current.Store(&builtInState{enabled: true})
+	from.Spec.MaxBytes = new(int64)
+	md := s.create(from)
+	if s.settle(md); md.Status.NeededBytes != 0 {
+		t.Fatal("a registry that is starting for the first time may have the commit of a lost cluster")
+	}
+	s.builtIn.current.Store(&builtInState{enabled: true, run: "earlier"})
+	if s.settle(md); md.Status.NeededBytes != draftedSize+5 {
+		t.Fatalf("%+v", md.Status)
+	}
+	md.Spec.MaxBytes = new(md.Status.NeededBytes)
+	must(t, s.client.Update(t.Context(), md))
+	if s.settle(md); !s.offers(md) || md.Status.Draft.Revision != commit || md.Status.NeededBytes != 0 {
+		t.Fatalf("%+v", md.Status)
+	}
+}
+
+// TestDraftWhenThereIsRoom: a model does not have to wait for its packing because it came last.
+func TestDraftWhenThereIsRoom(t *testing.T) {
+	s, from, _ := newDraftSite(t, modeluse.HuggingFace)
+	s.packer.Registries.BuiltIn = nil // so the packing does not end
+	s.builtIn.current.Store(&builtInState{enabled: true, run: "earlier"})
+	first, offers := s.drafting(from), s.cfg.Drafts.Relay
+	made := s.drafts.state(operationKey{first.UID, draftOperation}).Result.(draftResult).draft
+	for i := 0; offers.Offer(fmt.Sprint(i), made) == nil; {
+		i++
+	}
+	from.Namespace = "late"
+	late := s.drafting(from)
+	if d := late.Status.Draft; d.Digest != "" || !strings.Contains(d.NotUsed, relay.ErrFull.Error()) {
+		t.Fatalf("%+v", d)
+	}
+	offers.Withdraw("0")
+	if s.settle(late); late.Status.Draft.Digest == "" || !s.offers(late) {
+		t.Fatalf("%+v", late.Status.Draft)
+	}
+}
+
+// TestChangedSpecDoesNotUseAnotherDraft: a liar has the manifest of a gated model, and then names that model.
+func TestChangedSpecDoesNotUseAnotherDraft(t *testing.T) {
+	s, from, _ := newDraftSite(t, modeluse.HuggingFace)
+	md := s.drafting(from)
+	for model, want := range map[v1alpha1.ModelHubName]bool{siteModel: true, "Acme/Gated": false} {
+		md.Spec.ModelSource.HuggingFace.Model = model
+		o := observed{isForPods: true, builtIn: observedBuiltIn{isTarget: true}}
+		if s.observeDraft(t.Context(), md, &o); o.draft.isOffered() != want {
+			t.Errorf("%s: offered: %t", model, !want)
 		}
 	}
 }

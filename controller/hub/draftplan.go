@@ -17,7 +17,7 @@ import (
 // This file decides about drafts. draft.go describes their steps.
 
 const (
-	// draftLinger is how long a draft stays after its last byte, so that its Pods can mount it.
+	// draftLinger is how long a draft stays after its last byte, while Pods have yet to mount it.
 	draftLinger = 15 * time.Second
 	// maxDraftDelay is how long after the packing a draft stays for nodes that fetch it from each other.
 	maxDraftDelay = 10 * time.Minute
@@ -156,7 +156,7 @@ func (o observed) needsDraft(md *v1alpha1.ModelDistribution, c observedCluster) 
 	isOverdue := packaged != nil && packaged.Reason == conditions.ReasonDone &&
 		o.now.Sub(packaged.LastTransitionTime.Time) > maxDraftDelay
 	isShared := status.Downloading && !isOverdue
-	return isShared || o.now.Sub(traffic.Last) < draftLinger
+	return isShared || o.hasWaitingPod && o.now.Sub(traffic.Last) < draftLinger
 }
 
 // planDraft gives the cluster a ModelReplica with the draft.

@@ -253,6 +253,8 @@ type world struct {
 	registry *builtin.Client
 	// serial numbers everything that needs a name.
 	serial int
+	// configure completes each new hub. It may be nil.
+	configure func(*reconciler)
 }
 
 const historyUndoTime = 30 * time.Minute
@@ -312,6 +314,9 @@ func (w *world) startHub(apiServer client.Client) {
 	h.createMemory()
 	h.builtIn.current.Store(&builtInState{enabled: true, answers: true})
 	h.queue.Store(new(workqueue.TypedRateLimitingInterface[ctrl.Request](&w.agenda)))
+	if w.configure != nil {
+		w.configure(h)
+	}
 	cancel := h.createOperations()
 	w.reconciler, w.stopHub = h, func() { cancel(); h.packer.Registries.Close() }
 	for _, r := range h.requestsFor(w.t.Context()) {

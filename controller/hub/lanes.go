@@ -29,20 +29,20 @@ const (
 const parallelAwaited = 32
 
 // laneOf returns the lane of md's packing and copies.
-func (h *reconciler) laneOf(ctx context.Context, md *v1alpha1.ModelDistribution, o observed) lane {
+func laneOf(md *v1alpha1.ModelDistribution, o observed) lane {
 	isReady := apimeta.IsStatusConditionTrue(md.Status.Conditions, v1alpha1.ConditionReady)
 	switch {
 	case o.draft.state == shoalv1alpha1.DraftDelivered, o.refresh != "" && o.packed != "":
 		return laneServed
 	case isReady || !o.deleting.IsZero():
 		return laneOrdinary
-	case o.isForPods, h.cfg.HasWaitingPod != nil && h.cfg.HasWaitingPod(ctx, md):
+	case o.isForPods, o.hasWaitingPod:
 		return laneAwaited
 	}
 	return laneOrdinary
 }
 
-// setLane says in which lane the operations of an object queue. One that waits changes at once.
+// setLane says in which lane an operation queues. If it waits already, it changes at once.
 func (o *operations) setLane(key operationKey, l lane) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -37,8 +37,8 @@ type observed struct {
 	idle observedIdle
 	// draft is about Pods that get the model before it is packed.
 	draft observedDraft
-	// lane is where its packing and its copies queue.
-	lane lane
+	// hasWaitingPod means that a Pod of the hub's cluster names the model's claim, and does not run yet.
+	hasWaitingPod bool
 	// endpoint is about an endpoint that the spec has got after the packing.
 	endpoint observedEndpoint
 	// inTheWay are the images of all objects that go, because a model waits for their room.
@@ -190,8 +190,8 @@ func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution
 	o.endpoint = h.observeEndpoint(md)
 	o.inTheWay = h.roomChoice.inTheWay(o.now)
 	o.observeIdle(md, h.holds.state(operationKey{md.UID, idleOperation}))
+	o.hasWaitingPod = h.cfg.HasWaitingPod != nil && h.cfg.HasWaitingPod(ctx, md)
 	h.observeDraft(ctx, md, &o)
-	o.lane = h.laneOf(ctx, md, o)
 	return o, nil
 }
 

@@ -57,6 +57,8 @@ type operationState struct {
 	// Next is when the operation may run again.
 	Next     time.Time
 	Progress packing.Progress
+	// Listed is when the run has first reported its size. Failed is when the last run with an error has ended.
+	Listed, Failed time.Time
 	// Yielding means that the run pauses for more urgent work (overlap.go).
 	Yielding bool
 }
@@ -165,7 +167,7 @@ func (o *operations) run(ctx context.Context, key operationKey, op *operation, w
 	case ctx.Err() != nil: // canceled: the result does not count
 		op.Next = time.Time{}
 	case err != nil:
-		op.Succeeded, op.Err = false, err
+		op.Succeeded, op.Err, op.Failed = false, err, time.Now()
 		op.Next = time.Now().Add(o.pauseAfter(err, op.Tries, op.wrongFiles))
 		if op.Tries++; packing.IsWrongAtSource(err) {
 			op.wrongFiles++
@@ -212,7 +214,11 @@ func (o *operations) progressRecorder(uid types.UID, op *operation) func(packing
 			p.Revision = op.Progress.Revision
 		}
 		p.PerSecond = rate
-		isNews := p.Table != op.Progress.Table || p.Total > 0 && op.Progress.Total == 0
+		isListed := p.Total > 0 && op.Progress.Total == 0
+		if isListed {
+			op.Listed = now
+		}
+		isNews := p.Table != op.Progress.Table || isListed
 		op.Progress = p
 		o.mu.Unlock()
 		if isNews {
@@ -226,6 +232,15 @@ func (o *operations) expire(key operationKey, t time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if op := o.byUID[key.uid][key.name]; op != nil && op.Succeeded && op.endedAt.Before(t) {
+		op.Next = time.Time{}
+	}
+}
+
+// retryNow ends the delay of an operation whose last failure was before t.
+func (o *operations) retryNow(key operationKey, t time.Time) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if op := o.byUID[key.uid][key.name]; op != nil && op.Err != nil && op.Failed.Before(t) {
 		op.Next = time.Time{}
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/model"
 )
 
 // packResult is the result of the operation that packs.
@@ -55,7 +54,7 @@ func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to
 		return result, err
 	}
 	input := fmt.Sprint(packInput(&md.Spec), o.packed, md.Status.Recorded, o.draft.saved.Revision, o.draft.isOnANode())
-	h.packs.setLane(packKey(md), o.lane)
+	h.packs.setLane(packKey(md), laneOf(md, o))
 	h.packs.ensureStarted(packKey(md), input, h.rereadSecretsOnError(md.Namespace, work))
 }
 
@@ -139,8 +138,8 @@ func (r packRun) task() packing.Task {
 		t.ReadableCommit = d.made.status.Revision
 	}
 	if d.isOnANode() && r.o.packed == "" {
-		t.Nearby = func(ctx context.Context, f model.File, offset int64) (io.ReadCloser, error) {
-			return r.cfg.Drafts.OpenOnNode(ctx, d.reference, f.Path, offset, f.Size)
+		t.Nearby = func(ctx context.Context, path string, offset, size int64) (io.ReadCloser, error) {
+			return r.cfg.Drafts.OpenOnNode(ctx, d.reference, path, offset, size)
 		}
 	}
 	return t

@@ -25,7 +25,9 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/lending"
 	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/internal/relay"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
@@ -33,6 +35,7 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -42,6 +45,7 @@ type site struct {
 	*reconciler
 	t      *testing.T
 	source *modelhubtest.Server
+	fault  atomic.Pointer[func(*http.Request) faults.Fault]
 	// bucket is the content of the S3 sources that folders lacks. Its revision is no commit.
 	bucket  commit
 	folders map[v1alpha1.Path]publish.Source
@@ -54,11 +58,12 @@ const siteModel, siteWeights, weightsSize = "Acme/M", "weights.bin", 64 << 10
 
 func newSite(t *testing.T) *site {
 	t.Parallel()
-	s := &site{t: t, source: modelhubtest.Start(modelhubtest.Config{}), reconciler: &reconciler{}}
+	s := &site{t: t, reconciler: &reconciler{}}
+	s.source = modelhubtest.Start(modelhubtest.Config{Faults: s.faultOf})
 	t.Cleanup(s.source.Close)
 	s.capacity.Store(1 << 30)
 	s.folders = map[v1alpha1.Path]publish.Source{}
-	s.packer = &packing.Packer{Registries: registries.NewClient(nil, nil), OpenSource: s.open}
+	s.packer = &packing.Packer{Registries: registries.NewClient(siteSecret, nil), OpenSource: s.open}
 	s.packer.Registries.BuiltIn = startBuiltIn(t, func(*http.Request) {}, func(cfg *server.Config) {
 		s.dir, cfg.Room = cfg.Dir, func() (int64, error) { return s.capacity.Load() - s.stored(), nil }
 	})
@@ -66,6 +71,28 @@ func newSite(t *testing.T) *site {
 	s.cfg.setDefaults()
 	s.loseCluster()
 	return s
+}
+
+// siteSecret has the model hub's token in the Secret "valid", and another one in all others.
+func siteSecret(_ context.Context, _, name string) (map[string][]byte, error) {
+	if name == "valid" {
+		return map[string][]byte{"token": []byte(modelhubtest.Token)}, nil
+	}
+	return map[string][]byte{"token": []byte("hf_REVOKED")}, nil
+}
+
+// fails lets the model hub answer all requests with a status. 0 ends that.
+func (s *site) fails(status int) {
+	s.fault.Store(new(func(*http.Request) faults.Fault {
+		return faults.Fault{Status: status, Header: http.Header{"Retry-After": {"0"}}}
+	}))
+}
+
+func (s *site) faultOf(r *http.Request) faults.Fault {
+	if fault := s.fault.Load(); fault != nil {
+		return (*fault)(r)
+	}
+	return faults.Fault{}
 }
 
 func (s *site) open(ctx context.Context, from *v1alpha1.ModelSource, secret sources.ReadSecret) (publish.Source, error) {
@@ -112,6 +139,12 @@ func (s *site) loseCluster() {
 func (s *site) restart() {
 	s.reconciler = &reconciler{cfg: s.cfg, packer: s.packer, client: s.client, apiServer: s.client, events: &events.FakeRecorder{}}
 	s.createMemory()
+	s.packer.Catalog = &lending.Catalog{
+		Client: s.client, APIServer: s.client, Namespace: "shoal", Endpoints: []string{s.source.HuggingFace, s.source.ModelScope},
+	}
+	if s.cfg.Drafts.Relay != nil {
+		s.cfg.Drafts.Relay = new(relay.Relay)
+	}
 	s.builtIn.current.Store(&builtInState{enabled: true, answers: true})
 	for _, o := range []**operations{&s.packs, &s.drafts, &s.holds, &s.rooms, &s.copies, &s.aheads, &s.replicas, &s.logins, &s.signatures, &s.proofs} {
 		*o = newOperations(s.t.Context(), 2, time.Hour, func(types.UID) {})

@@ -75,7 +75,7 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 	}
 	key := operationKey{md.UID, to.Reference()}
 	h.copies.setYields(key, task.yields)
-	h.copies.setLane(key, o.lane)
+	h.copies.setLane(key, laneOf(md, o))
 	h.checkSoonIfDoubted(key, o)
 	if task.waits {
 		return

@@ -24,8 +24,8 @@ type Source interface {
 	Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error)
 }
 
-// OpenFunc is like the method Open of a Source.
-type OpenFunc func(ctx context.Context, f model.File, offset int64) (io.ReadCloser, error)
+// OpenFunc is like the method Open of a Source. size is that of the file.
+type OpenFunc func(ctx context.Context, path string, offset, size int64) (io.ReadCloser, error)
 
 // nearbyCopy is a Source with the list of another one.
 type nearbyCopy struct {
@@ -37,7 +37,7 @@ func (c nearbyCopy) List(context.Context) ([]model.File, error) { return c.files
 
 func (c nearbyCopy) Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
 	i, _ := slices.BinarySearchFunc(c.files, path, func(f model.File, path string) int { return cmp.Compare(f.Path, path) })
-	return c.open(ctx, c.files[i], offset) // a layer's files are sorted, and it opens no others
+	return c.open(ctx, path, offset, c.files[i].Size) // a layer's files are sorted, and it opens no others
 }
 
 // ListFor lists a source that has to give the image expect, or a new one if that is "". An existing

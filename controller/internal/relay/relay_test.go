@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/model/publish"
 	"github.com/shoal-project/shoal/model/source/modelhub"
 	"github.com/shoal-project/shoal/model/source/remote"
 )
@@ -52,7 +53,7 @@ func draftOf(t *testing.T, kind string, fault func(*http.Request) faults.Fault) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	d, err := NewDraft(t.Context(), source, files)
+	d, err := NewDraft(t.Context(), "a", source, files)
 	return hub, d, err
 }
 
@@ -71,8 +72,15 @@ func ask(r *Relay, role, path, ranges string) *httptest.ResponseRecorder {
 	return w
 }
 
+func mustOffer(t *testing.T, r *Relay, owner string, d *Draft) {
+	t.Helper()
+	if err := r.Offer(owner, d); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func blobPath(id string, content []byte) string {
-	return id + "/prod/m/blobs/" + digest.FromBytes(content).String()
+	return id + "/files/blobs/" + digest.FromBytes(content).String()
 }
 
 func TestRelayPassesRanges(t *testing.T) {
@@ -83,8 +91,8 @@ func TestRelayPassesRanges(t *testing.T) {
 				t.Fatal(err)
 			}
 			var r Relay
-			r.Offer("a", d)
-			if got := ask(&r, "mirror", "a/prod/m/manifests/"+d.Digest.String(), ""); digest.FromBytes(got.Body.Bytes()) != d.Digest {
+			mustOffer(t, &r, "a", d)
+			if got := ask(&r, "mirror", "a/files/manifests/"+d.Digest.String(), ""); digest.FromBytes(got.Body.Bytes()) != d.Digest {
 				t.Errorf("the manifest: %d %s", got.Code, got.Body)
 			}
 			weights, before := testFiles()["model.bin"], hub.Sent("model.bin")
@@ -119,12 +127,12 @@ func TestRelayRefuses(t *testing.T) {
 			t.Errorf("%s: status %d, want %d: %.200q", what, got.Code, want, got.Body)
 		}
 	}
-	r.Offer("a", d)
+	mustOffer(t, &r, "a", d)
 	refuses("no certificate", "", blobPath("a", weights), "", http.StatusForbidden)
 	refuses("a node", "node/n1", blobPath("a", weights), "", http.StatusForbidden)
-	refuses("another object", "mirror", blobPath("b", weights), "", http.StatusServiceUnavailable)
-	refuses("another file", "mirror", blobPath("a", []byte("other")), "", http.StatusNotFound)
-	refuses("a tag", "mirror", "a/prod/m/manifests/v1", "", http.StatusNotFound)
+	refuses("another commit", "mirror", blobPath("b", weights), "", http.StatusServiceUnavailable)
+	refuses("another file", "mirror", blobPath("a", []byte("other")), "", http.StatusServiceUnavailable)
+	refuses("a tag", "mirror", "a/files/manifests/v1", "", http.StatusServiceUnavailable)
 	refuses("beyond the end", "mirror", blobPath("a", weights), "bytes=600001-", http.StatusRequestedRangeNotSatisfiable)
 	hub.Restrict(gated, modelhubtest.Refused)
 	hub.Expire()
@@ -144,7 +152,7 @@ func TestSourcesWithoutDraft(t *testing.T) {
 	_, _, err = draftOf(t, "Hugging Face", func(r *http.Request) faults.Fault {
 		return faults.Fault{Flip: strings.Contains(r.URL.Path, "resolve-cache")}
 	})
-	if !strings.Contains(fmt.Sprint(err), `"sub/config.json" does not have the checksum`) {
+	if wrong, ok := errors.AsType[*publish.ChecksumError](err); !ok || wrong.Path != "sub/config.json" {
 		t.Errorf("a wrong byte in a small file: %v", err)
 	}
 }
@@ -163,15 +171,72 @@ func TestCheckFiles(t *testing.T) {
 	}
 }
 
-func TestNumberOfDrafts(t *testing.T) {
+func TestMemoryOfDrafts(t *testing.T) {
+	for kept, want := range map[int64]int{0: 256, maxUnhashed: 15} {
+		var r Relay
+		d, count := &Draft{memory: draftMemory + kept}, 0
+		for r.Offer(fmt.Sprint(count), d) == nil {
+			count++
+		}
+		if count != want || r.IsFull("0") || !errors.Is(r.Offer("new", d), ErrFull) {
+			t.Errorf("%d drafts with %d bytes fit, want %d", count, kept, want)
+		}
+		r.Withdraw("0")
+		mustOffer(t, &r, "new", d)
+	}
+}
+
+// TestSmallFilesWithoutRanges: ModelScope ignores ranges outside its storage, and sends such a file only once.
+func TestSmallFilesWithoutRanges(t *testing.T) {
+	hub, d, err := draftOf(t, "ModelScope", func(r *http.Request) faults.Fault {
+		if strings.HasSuffix(r.URL.Path, "/repo") {
+			r.Header.Del("Range")
+		}
+		return faults.Fault{}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 	var r Relay
-	for i := range maxDrafts {
-		r.Offer(fmt.Sprint(i), &Draft{})
+	mustOffer(t, &r, "a", d)
+	for range 3 {
+		if got := ask(&r, "mirror", blobPath("a", []byte("{}")), "bytes=1-1"); got.Body.String() != "}" {
+			t.Errorf("status %d: %q", got.Code, got.Body)
+		}
 	}
-	if r.IsFull("0") || !r.IsFull("new") {
-		t.Error("only a further draft should be refused")
+	if sent := hub.Sent("sub/config.json"); sent != 2 {
+		t.Errorf("the source has sent %d bytes of 2", sent)
 	}
-	if r.Withdraw("0"); r.IsFull("new") {
-		t.Error("a withdrawn draft keeps its place")
+}
+
+// TestNamespacesShareADraft: it goes on with another login when the first one is refused, or withdrawn.
+func TestNamespacesShareADraft(t *testing.T) {
+	hub, first, err := draftOf(t, "Hugging Face", nil)
+	_, second, other := draftOf(t, "Hugging Face", nil)
+	if err := errors.Join(err, other); err != nil {
+		t.Fatal(err)
 	}
+	var r Relay
+	mustOffer(t, &r, "first", first)
+	mustOffer(t, &r, "second", second)
+	weights := testFiles()["model.bin"]
+	answers := func(want int) {
+		t.Helper()
+		if got := ask(&r, "mirror", blobPath("a", weights), ""); got.Code != want {
+			t.Fatalf("status %d, want %d", got.Code, want)
+		}
+	}
+	answers(http.StatusOK)
+	if size := int64(len(weights)); hub.Sent("model.bin") < size || r.Traffic("second").Bytes != size {
+		t.Errorf("the first login has read %d bytes, and the second draft counts %d", hub.Sent("model.bin"), r.Traffic("second").Bytes)
+	}
+	hub.Restrict(gated, modelhubtest.Refused)
+	hub.Expire()
+	answers(http.StatusBadGateway)
+	answers(http.StatusOK)
+	if !r.Traffic("first").IsRefused || r.Traffic("second").IsRefused {
+		t.Error("only the first login is refused")
+	}
+	r.Withdraw("first")
+	answers(http.StatusOK)
 }
