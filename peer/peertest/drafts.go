@@ -28,5 +28,5 @@ func (r *Region) PushDraft(files map[string][]byte) string {
 	if err := repo.PushReference(wait.Context(r.T), desc, bytes.NewReader(raw), "draft"); err != nil {
 		r.T.Fatal(err)
 	}
-	return draft.Reference("test", Repository, desc.Digest)
+	return DraftHost + "/" + Repository + "@" + desc.Digest.String()
 }
