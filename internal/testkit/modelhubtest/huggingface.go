@@ -146,9 +146,9 @@ func (s *Server) modelTree(w *faults.Writer, r *http.Request, req request) {
 		if isLarge(p) { // git has only a pointer to it
 			inGit = []byte(e.sha256)
 		}
-		item := map[string]any{"type": "file", "oid": gitHash(req.commit, "blob", inGit), "size": len(e.content), "path": p}
+		item := map[string]any{"type": "file", "oid": gitHash(req.commit, "blob", inGit), "size": e.size, "path": p}
 		if isLarge(p) {
-			item["lfs"] = map[string]any{"oid": e.sha256, "size": len(e.content), "pointerSize": 135}
+			item["lfs"] = map[string]any{"oid": e.sha256, "size": e.size, "pointerSize": 135}
 		}
 		entries = append(entries, item)
 	}
@@ -194,7 +194,7 @@ func (s *Server) resolve(w *faults.Writer, r *http.Request, req request) {
 	case !ok:
 		refuseHF(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
 	case isLarge(req.file):
-		w.Header().Set("X-Linked-Size", strconv.Itoa(len(e.content)))
+		w.Header().Set("X-Linked-Size", strconv.FormatInt(e.size, 10))
 		w.Header().Set("X-Linked-Etag", `"`+e.sha256+`"`)
 		// As for Xet files, a URL that was requested with a range is signed for that range.
 		only := "&range=" + url.QueryEscape(r.Header.Get("Range"))
@@ -228,5 +228,5 @@ func (s *Server) resolveCache(w *faults.Writer, r *http.Request, at string) {
 		refuseHF(w, http.StatusNotFound, "RevisionNotFound", "Invalid rev id")
 		return
 	}
-	s.sendFile(w, r, name, e.content, `"`+gitHash(w.Header().Get("X-Repo-Commit"), "blob", e.content)+`"`)
+	s.sendFile(w, r, name, e, `"`+gitHash(w.Header().Get("X-Repo-Commit"), "blob", e.content)+`"`)
 }

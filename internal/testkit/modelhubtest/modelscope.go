@@ -67,7 +67,7 @@ func (s *Server) list(w http.ResponseWriter, commit string, files snapshot, root
 		}
 		item := map[string]any{"Name": path.Base(p), "Path": p, "Revision": commit, "Type": "tree", "Size": 0, "Sha256": "", "IsLFS": false}
 		if e, isFile := files[p]; isFile {
-			item["Revision"], item["Type"], item["Size"] = e.changed, "blob", len(e.content)
+			item["Revision"], item["Type"], item["Size"] = e.changed, "blob", e.size
 			item["Sha256"], item["IsLFS"] = e.sha256, isLarge(p)
 		}
 		if entries = append(entries, item); len(entries) == maxEntries {
@@ -89,7 +89,7 @@ func (s *Server) download(w *faults.Writer, r *http.Request, model, commit strin
 		http.Redirect(w, r, s.storageURL(model, commit, file), http.StatusFound)
 	default:
 		w.ResponseWriter = &rangesAre200{w.ResponseWriter}
-		s.sendFile(w, r, file, e.content, `"`+e.sha256+`"`)
+		s.sendFile(w, r, file, e, `"`+e.sha256+`"`)
 	}
 }
 

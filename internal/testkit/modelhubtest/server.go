@@ -84,6 +84,7 @@ type entry struct {
 	content []byte
 	changed string // the last commit that changed it
 	sha256  string // in hexadecimal
+	size    int64  // that of content, unless the file is stretched
 }
 
 // Start starts the hubs without models.
@@ -143,7 +144,7 @@ func (s *Server) Commit(model string, files map[string][]byte) string {
 	for path, content := range files {
 		old, ok := before[path]
 		if !ok || string(old.content) != string(content) {
-			old = entry{content, commit, hexSHA256(content)}
+			old = entry{content, commit, hexSHA256(content), int64(len(content))}
 		}
 		now[path] = old
 	}
@@ -182,7 +183,18 @@ func (s *Server) Mislabel(model, path string, other []byte) {
 	defer s.mu.Unlock()
 	r := s.models[model]
 	files := maps.Clone(r.commits[r.refs["main"]]) // requests read the old ones without the lock
-	files[path] = entry{files[path].content, files[path].changed, hexSHA256(other)}
+	files[path] = entry{files[path].content, files[path].changed, hexSHA256(other), files[path].size}
+	r.commits[r.refs["main"]] = files
+}
+
+// Stretch makes a large file of the default branch repeat its content up to size bytes. That takes no memory and
+// no time, because the file keeps its sha256. So it suits only downloads that are never finished.
+func (s *Server) Stretch(model, path string, size int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.models[model]
+	files := maps.Clone(r.commits[r.refs["main"]]) // requests read the old ones without the lock
+	files[path] = entry{files[path].content, files[path].changed, files[path].sha256, size}
 	r.commits[r.refs["main"]] = files
 }
 

@@ -1,10 +1,10 @@
 package modelhubtest
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"io"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -42,16 +42,27 @@ func (s *Server) serveStorage(w *faults.Writer, r *http.Request) {
 	default:
 		// huggingface_hub follows redirects within a host, and expects this header in the last answer.
 		w.Header().Set("X-Repo-Commit", q.Get("revision"))
-		s.sendFile(w, r, q.Get("filename"), e.content, `"`+e.sha256+`"`)
+		s.sendFile(w, r, q.Get("filename"), e, `"`+e.sha256+`"`)
 	}
 }
 
 // sendFile sends a file or a range of it.
-func (s *Server) sendFile(w *faults.Writer, r *http.Request, path string, content []byte, etag string) {
+func (s *Server) sendFile(w *faults.Writer, r *http.Request, path string, e entry, etag string) {
 	w.Counter = s.counter(path)
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("ETag", etag)
-	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))
+	http.ServeContent(w, r, "", time.Time{}, io.NewSectionReader(repeated(e.content), 0, e.size))
+}
+
+// repeated is a file that repeats these bytes without end.
+type repeated []byte
+
+// ReadAt implements io.ReaderAt.
+func (r repeated) ReadAt(p []byte, at int64) (n int, _ error) {
+	for n < len(p) {
+		n += copy(p[n:], r[(at+int64(n))%int64(len(r)):])
+	}
+	return n, nil
 }
 
 func hexSHA256(content []byte) string {
