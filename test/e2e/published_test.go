@@ -29,10 +29,13 @@ const (
 	exampleModel = "HuggingFaceTB/SmolLM2-135M-Instruct"
 	// publishedPatience is enough to download all published models at 5 Mbit/s.
 	publishedPatience = 20 * time.Minute
-	// The nodes get one copy as a draft, and the packing reads another. maxCopies is above 2, because Shoal reads the
-	// header of weights before it packs them. A hub without redirects sends until Shoal hangs up, so the bytes in the
-	// sockets' buffers count, too.
-	maxCopies = 2.1
+	// maxCopies is above 1, because Shoal reads the header of weights, and a byte of each file for a second namespace.
+	// A hub without redirects sends until Shoal hangs up, so the bytes in the sockets' buffers count, too.
+	maxCopies = 1.05
+	// minCopies shows that the relay counts. It is below 1, because files with the same content need only one download.
+	minCopies = 0.9
+	// otherNamespace names the same models as the namespace default.
+	otherNamespace = "other"
 )
 
 // publishedReport is the output of testdata/published/results.py.
@@ -47,7 +50,7 @@ type publishedReport struct {
 
 // TestPublishedModels: on two nodes, annotated Pods without a network get the same results from models of Hugging Face
 // as a program that downloads them itself. The client cannot tell their cache from its own.
-// Hugging Face sends two copies for all Pods.
+// Hugging Face sends one copy for all Pods of two namespaces.
 func TestPublishedModels(t *testing.T) {
 	environment := clientEnvironment(t, "libraries")
 	p := newPlatform(t, platformConfig{nodes: 2})
@@ -78,6 +81,7 @@ func TestPublishedModels(t *testing.T) {
 	pods := startOnEachNode(p, environment, models)
 	runExample(p, cache)
 	p.awaitAllPacked()
+	other := startInOtherNamespace(p, environment, models)
 	compareCaches(p, environment, cache, models)
 
 	requests, _ := relay.counts()
@@ -97,11 +101,14 @@ func TestPublishedModels(t *testing.T) {
 		t.Errorf("the hub has had %d requests while the programs ran", now-requests)
 	}
 	for _, model := range models {
-		size := sizeInPod(p, pods[0], model)
+		size := sizeInPod(p, "default", pods[0], model)
+		if got := sizeInPod(p, otherNamespace, other, model); got != size {
+			t.Errorf("%s has %d bytes in the second namespace, want %d", model, got, size)
+		}
 		copies := float64(sent[model]) / float64(size)
 		t.Logf("%s has %d bytes, and the hub has sent %d: %.3f copies", model, size, sent[model], copies)
-		if size == 0 || copies < 1 || copies > maxCopies {
-			t.Errorf("the hub has not sent one or two copies of %s", model)
+		if size == 0 || copies < minCopies || copies > maxCopies {
+			t.Errorf("the hub has not sent one copy of %s", model)
 		}
 	}
 }
@@ -204,6 +211,26 @@ func startOnEachNode(p *platform, environment string, models []string) (names []
 	return names
 }
 
+// startInOtherNamespace starts a Pod that names the models in otherNamespace. It returns the Pod's name when the
+// Pod and that namespace's models are ready.
+func startInOtherNamespace(p *platform, environment string, models []string) string {
+	p.t.Helper()
+	p.addNamespace(otherNamespace)
+	pod := sleepingPod("other", environment, models)
+	pod.Namespace = otherNamespace
+	create(p.t, p.client, pod)
+	p.waitLong("--namespace", otherNamespace, "--for=condition=Ready", "pod/"+pod.Name)
+	p.waitLong("--namespace", otherNamespace, "--for=condition=Ready", "modeldistributions", "--all")
+	return pod.Name
+}
+
+// addNamespace creates a namespace, and waits until it accepts Pods.
+func (i *installation) addNamespace(name string) {
+	i.t.Helper()
+	i.run("kubectl", "create", "namespace", name)
+	i.run("kubectl", "wait", "--for=create", "serviceaccount/default", "--namespace", name, "--timeout=3m")
+}
+
 // runExample runs the README's Pod. It has to print the checksum of each file that the libraries have downloaded.
 func runExample(p *platform, cache string) {
 	p.t.Helper()
@@ -223,10 +250,12 @@ func runExample(p *platform, cache string) {
 }
 
 // sizeInPod returns the bytes of the files that a Pod sees of a model.
-func sizeInPod(p *platform, pod, model string) (sum int64) {
+func sizeInPod(p *platform, namespace, pod, model string) (sum int64) {
 	p.t.Helper()
 	folder := filepath.Join("/shoal/huggingface", folderInCache(model))
-	for field := range strings.FieldsSeq(p.run("kubectl", "exec", pod, "--", "/bin/find", folder+"/snapshots", "-type", "f", "-printf", `%s\n`)) {
+	sizes := p.run("kubectl", "exec", "--namespace", namespace, pod, "--",
+		"/bin/find", folder+"/snapshots", "-type", "f", "-printf", `%s\n`)
+	for field := range strings.FieldsSeq(sizes) {
 		size, err := strconv.ParseInt(field, 10, 64)
 		must(p.t, err)
 		sum += size
