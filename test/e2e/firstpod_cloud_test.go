@@ -48,18 +48,18 @@ func addRaceLogin(i *installation, namespace, registry string) {
 // addLimitedRegistry starts a private registry on a host of the track, and returns its URL.
 func (r *race) addLimitedRegistry(name string, faults func(*http.Request) registryserver.Fault) string {
 	server, stop, err := regiontest.StartRegistry(r.b.Context(), registryserver.Config{
-		Dir: r.b.TempDir(), Listener: r.addHost(name)(), Users: map[string]string{pushUser: pushPassword}, Faults: faults,
+		Dir: r.b.TempDir(), Listener: r.addHost(name, r.rate)(), Users: map[string]string{pushUser: pushPassword}, Faults: faults,
 	})
 	must(r.b, err)
 	r.b.Cleanup(func() { must(r.b, stop()) })
 	return "http://" + server.Addr().String()
 }
 
-// addHost adds a machine for servers of this process, with the limits of the track.
-func (r *race) addHost(name string) (listen func() net.Listener) {
+// addHost adds a machine for servers of this process, with the track's limit for connections.
+func (r *race) addHost(name, link string) (listen func() net.Listener) {
 	host, err := r.world.AddHost(r.b.Context(), name)
 	must(r.b, err)
-	must(r.b, host.Shape(r.b.Context(), r.rate))
+	must(r.b, host.Shape(r.b.Context(), link))
 	return func() net.Listener {
 		l, err := host.Listen(r.b.Context())
 		must(r.b, err)

@@ -93,7 +93,7 @@ func raceFromABucket(b *testing.B, release string) {
 	r.bucket = s3test.New(s3test.Config{Public: []string{raceBucket}})
 	server := httptest.NewUnstartedServer(r.bucket)
 	must(r.b, server.Listener.Close())
-	server.Listener = r.addHost("bucket")()
+	server.Listener = r.addHost("bucket", r.rate)()
 	server.Start()
 	r.b.Cleanup(server.Close)
 	allowed := map[string]any{"models": []string{"s3://*"}, "endpoints": []string{server.URL}}

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -29,6 +28,7 @@ import (
 // track is the network and the model of a race.
 type track struct {
 	rate       string     // of the links of the source, each registry and each node, in each direction
+	source     string     // the rate of the source's link, if it has another one
 	connection rate.Limit // bytes per second of a connection to the source or a registry; 0 means no limit
 	bytes      int
 	workers    int // nodes for Pods and preloads
@@ -36,10 +36,18 @@ type track struct {
 	shards, downloads int
 	// slowImage means that a run ends with its Pods, because the registry needs ten times as long.
 	slowImage bool
+	// onlyAria2 saves the download with Hugging Face's client.
+	onlyAria2 bool
 }
 
-// A download takes 67 s.
-var plainTrack = track{rate: "100mbit", bytes: 768 << 20, workers: 4, shards: 16, downloads: 5}
+// A download takes 67 s on each of these.
+var (
+	plainTrack      = track{rate: "100mbit", bytes: 768 << 20, workers: 4, shards: 16, downloads: 5}
+	singleTrack     = track{rate: "100mbit", bytes: 768 << 20, workers: 1, shards: 16, downloads: 5, onlyAria2: true}
+	slowSourceTrack = track{
+		rate: "400mbit", source: "100mbit", bytes: 768 << 20, workers: 1, shards: 16, downloads: 5, onlyAria2: true,
+	}
+)
 
 // With a queue of 50 ms, acknowledgements wait behind data, and even a plain TCP relay gets only 87 % of such a link.
 const (
@@ -52,6 +60,11 @@ const (
 func BenchmarkFirstPod(b *testing.B) {
 	for _, release := range slices.DeleteFunc([]string{"tree", os.Getenv("SHOAL_BEFORE")}, func(r string) bool { return r == "" }) {
 		b.Run(release, func(b *testing.B) {
+			b.Run("Single", func(b *testing.B) { raceWithOneModel(newRace(b, release, singleTrack)) })
+			b.Run("SlowSource", func(b *testing.B) { raceFromASlowSource(newRace(b, release, slowSourceTrack)) })
+			b.Run("Namespaces", func(b *testing.B) { raceInNamespaces(newRace(b, release, namespacesTrack)) })
+			b.Run("BesideLarge", func(b *testing.B) { raceBesideLarge(newRace(b, release, besideLargeTrack)) })
+			b.Run("Thirty", func(b *testing.B) { raceWithThirty(newRace(b, release, thirtyTrack)) })
 			b.Run("OneCluster", func(b *testing.B) { raceInOneCluster(newRace(b, release, plainTrack)) })
 			b.Run("ThreePods", func(b *testing.B) { raceWithThreePods(newRace(b, release, plainTrack)) })
 			b.Run("Bucket", func(b *testing.B) { raceFromABucket(b, release) })
@@ -66,6 +79,21 @@ func BenchmarkFirstPod(b *testing.B) {
 	}
 }
 
+// raceWithOneModel: the first Pod of a model in 16 shards, and of one in a single file.
+func raceWithOneModel(r *race) {
+	i := r.installForPods(nil, nil)
+	r.rounds(i, func() {
+		r.firstPod(i, "pod_16_shards", 16)
+		r.firstPod(i, "pod_1_file", 1)
+	})
+}
+
+// raceFromASlowSource: the cluster's links have room to carry the model to the node and to the registry at once.
+func raceFromASlowSource(r *race) {
+	i := r.installForPods(nil, nil)
+	r.rounds(i, func() { r.firstPod(i, "pod_16_shards", 16) })
+}
+
 // raceInOneCluster: node 0 has controller and built-in registry, node 1 the mirror, and the others Pods and preloads.
 func raceInOneCluster(r *race) {
 	reach := map[string]any{"reach": r.addRegistries("first")}
@@ -76,9 +104,7 @@ func raceInOneCluster(r *race) {
 	})
 	i.awaitAdmission()
 	r.rounds(i, func() {
-		r.firstPod(i, "pod_16_shards", 16)
 		r.firstPod(i, "pod_4_shards", 4)
-		r.firstPod(i, "pod_1_file", 1)
 		r.preload(i, i, "preload", "first")
 	})
 }
@@ -126,7 +152,7 @@ func newRace(b *testing.B, release string, on track) *race {
 		r.folder = buildRelease(b, release)
 	}
 	_, _ = rand.NewChaCha8([32]byte{}).Read(r.content) // never fails
-	r.hub = modelhubtest.Start(modelhubtest.Config{Listen: r.addHost("source")})
+	r.hub = modelhubtest.Start(modelhubtest.Config{Listen: r.addHost("source", cmp.Or(on.source, on.rate))})
 	b.Cleanup(r.hub.Close)
 	return r
 }
@@ -173,12 +199,12 @@ func (r *race) rounds(i *installation, withShoal func()) {
 	r.repeat(i, func(run int) {
 		r.direct = r.download(i, downloader)
 		triesClient := r.connection == 0 && r.pods == 1 // it has only eight connections
-		if run == 0 && os.Getenv("SHOAL_HUB_LIBRARY") != "" && triesClient {
+		if run == 0 && os.Getenv("SHOAL_HUB_LIBRARY") != "" && triesClient && !r.onlyAria2 {
 			if other := r.download(i, withHubClient); other < r.direct {
 				r.direct, downloader = other, withHubClient
 			}
 		}
-		r.results["direct_s"] = append(r.results["direct_s"], r.direct)
+		r.record("direct_s", r.direct)
 		withShoal()
 	})
 }
@@ -194,72 +220,33 @@ func (r *race) repeat(i *installation, round func(run int)) {
 		round(run)
 	}
 	for metric, values := range r.results {
+		r.b.Logf("%s in each run: %.3f", metric, values)
 		slices.Sort(values)
 		r.b.ReportMetric(values[len(values)/2], metric)
 	}
 }
 
+// record adds the result of a run.
+func (r *race) record(metric string, value float64) {
+	r.results[metric] = append(r.results[metric], value)
+}
+
 // newModel adds a model that shares no file with another one.
 func (r *race) newModel(shards int) (name string, files []string) {
+	return r.newModelOf(r.bytes, shards)
+}
+
+// newModelOf is newModel for a model that is smaller than that of the track.
+func (r *race) newModelOf(bytes, shards int) (name string, files []string) {
 	r.models++
 	name = fmt.Sprint("Race/m", r.models)
 	all := map[string][]byte{"config.json": []byte(`{"model_type":"qwen3"}`)}
-	for shard := range slices.Chunk(r.content[r.models:][:r.bytes], r.bytes/shards) {
+	for shard := range slices.Chunk(r.content[r.models:][:bytes], bytes/shards) {
 		files = append(files, fmt.Sprintf("m%d-%02d.bin", r.models, len(files)))
 		all[files[len(files)-1]] = shard
 	}
 	r.hub.Commit(name, all)
 	return name, files
-}
-
-// downloader gives a Pod an init container that downloads a model to /model.
-type downloader func(pod *corev1.Pod, hub, model string, files []string)
-
-func (r *race) withAria2(pod *corev1.Pod, hub, model string, files []string) {
-	c := &pod.Spec.InitContainers[0]
-	c.Name = "aria2"
-	c.Command = []string{"/bin/aria2c", "--dir=/model", "--input-file=/list/urls", "--file-allocation=none"}
-	c.Args = []string{fmt.Sprint("--max-concurrent-downloads=", r.downloads)}
-	var list strings.Builder
-	for _, file := range files {
-		fmt.Fprintf(&list, "%s/%s/resolve/main/%s\n out=%[3]s\n", hub, model, file)
-	}
-	pod.Annotations = map[string]string{"urls": list.String()}
-	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "list", MountPath: "/list"})
-	pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: "list", VolumeSource: corev1.VolumeSource{DownwardAPI: &corev1.DownwardAPIVolumeSource{
-		Items: []corev1.DownwardAPIVolumeFile{{Path: "urls", FieldRef: &corev1.ObjectFieldSelector{FieldPath: "metadata.annotations['urls']"}}},
-	}}})
-}
-
-func withHubClient(pod *corev1.Pod, hub, model string, _ []string) {
-	c, library := &pod.Spec.InitContainers[0], os.Getenv("SHOAL_HUB_LIBRARY")
-	c.Name, c.Env = "huggingface-hub", []corev1.EnvVar{{Name: "HF_ENDPOINT", Value: hub}, {Name: "HF_HOME", Value: "/model/home"}}
-	c.Command = []string{library + "/bin/python", "-c", "import sys, huggingface_hub as h; h.snapshot_download(sys.argv[1], local_dir='/model/files')", model}
-	for k, dir := range []string{library, "/lib", "/lib64"} {
-		name := fmt.Sprint("node-", k)
-		c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: dir, ReadOnly: true})
-		pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: dir}}})
-	}
-}
-
-// download returns after how many seconds the Pods run that download a model by themselves.
-func (r *race) download(i *installation, with downloader) float64 {
-	model, files := r.newModel(r.shards)
-	pod := timer(fmt.Sprint("direct-", r.models), "", corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}})
-	pod.Spec.InitContainers = []corev1.Container{{Image: raceImage, VolumeMounts: []corev1.VolumeMount{{Name: "model", MountPath: "/model"}}}}
-	with(pod, r.hub.HuggingFace, model, files)
-	applied := time.Now()
-	began := r.startPods(i, pod)
-	if r.b.Failed() {
-		r.b.Fatal(i.run("kubectl", "logs", pod.Name, "--container", pod.Spec.InitContainers[0].Name, "--tail=40"))
-	}
-	if copies := r.fromSource(files); copies < float64(r.pods) {
-		r.b.Fatalf("the Pods have downloaded %.2f copies", copies)
-	}
-	i.run("kubectl", "delete", "pods", "--selector=app="+pod.Name)
-	seconds := began.Sub(applied).Seconds()
-	r.b.Logf("%s: the Pod runs after %.1f s", pod.Spec.InitContainers[0].Name, seconds)
-	return seconds
 }
 
 // startPods runs a timer and its copies on workers. It returns when the last one began.
@@ -313,11 +300,11 @@ func (r *race) annotatedPod(i *installation, metric, annotation string, files []
 	must(r.b, err)
 	claim := models[0].ClaimName()
 	s := r.startSteps(i, files)
-	s.watch("the Pod is scheduled", func(ctx context.Context) bool {
-		now, err := i.client.CoreV1().Pods(pod.Namespace).Get(ctx, pod.Name, metav1.GetOptions{})
-		return err == nil && now.Spec.NodeName != ""
-	})
+	s.watchScheduling(pod)
 	s.watchReplica(i, claim)
+	if !r.slowImage {
+		s.watchReady(pod.Namespace, claim)
+	}
 	began := r.startPods(i, pod)
 	if r.b.Failed() {
 		r.b.Fatal(i.state())
@@ -326,11 +313,13 @@ func (r *race) annotatedPod(i *installation, metric, annotation string, files []
 	s.add("its node has the model", i.complete(node, claim))
 	if !r.slowImage {
 		i.run("kubectl", "wait", "--for=condition=Ready", "mdist/"+claim, "--timeout=8m")
-		s.add("the model is Ready", i.since("mdist/"+claim, "Ready"))
 	}
 	s.finish(metric, "the Pod runs", began)
+	if !r.slowImage {
+		r.record(metric+"_ready", s.secondsUntil(readyStep(pod.Namespace))/r.direct)
+	}
 	if r.rate == "" {
-		r.results[metric+"_cpu_s"] = append(r.results[metric+"_cpu_s"], r.cpuUntilIdle()-s.cpu)
+		r.record(metric+"_cpu_s", r.cpuUntilIdle()-s.cpu)
 	}
 	i.run("kubectl", "delete", "pods", "--selector=app="+pod.Name)
 	i.run("kubectl", "delete", "mdist", claim)
