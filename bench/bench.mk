@@ -137,7 +137,10 @@ GOBENCH = go test -run '^$$' -bench '$(BENCH)' -benchtime 1x -timeout 240m -v
 .PHONY: bench-busy bench-cluster
 bench-busy: bin/shoal #: measure a server and a pull on a busy node
 	@$(GOBENCH) ./bench/busy
-# FirstPod takes about three hours. Its parts, such as FirstPod/tree/OneCluster, take 10 to 40 minutes. BEFORE names a release that it measures, too.
+# FirstPod takes about four hours. BEFORE names a release that it measures, too. Its parts take 5 to 40 minutes, and
+# several commands can run at the same time if the CPUs stay partly idle. BesideLarge needs 16 GB of free disk.
+# make bench-cluster BENCH=FirstPod/tree/Single, or SlowSource, Namespaces, BesideLarge, Thirty, OneCluster, ...
+# make bench-cluster BENCH=FirstPod/81b51aa7/Thirty BEFORE=81b51aa7 RUNS=1
 bench-cluster: tools $(if $(findstring FirstPod,$(BENCH))$(filter .,$(BENCH)),$(HUB_LIBRARY)/installed) #: measure Pods on a test cluster
 	@command -v aria2c >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends aria2; }
 	@SHOAL_RUNS=$(RUNS) SHOAL_BEFORE=$(BEFORE) SHOAL_HUB_LIBRARY=$(CURDIR)/$(HUB_LIBRARY) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOBENCH) ./test/e2e
