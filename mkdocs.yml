@@ -45,6 +45,7 @@ nav:
 - Use:
   - Name a model in a Pod: by-name.md
   - The first Pod: first-pod.md
+  - Several teams and models: many-models.md
   - Stay online: online-pods.md
   - Python libraries: libraries.md
   - Serving stacks: serving-stacks.md

@@ -82,7 +82,7 @@ byName:
   weights: all
   # Whether an annotated Pod is refused in other namespaces and while admission is down, so that [it never runs without its model](../../docs/by-name-limits.md#while-shoal-is-down). Before Kubernetes 1.30, Shoal evicts such Pods instead
   enforce: true
-  # Whether nodes fetch a model from Hugging Face or ModelScope [before it is packed](../../docs/first-pod.md). The first Pod then starts sooner, and the source sends the model twice
+  # Whether nodes fetch a model from Hugging Face or ModelScope [before it is packed](../../docs/first-pod.md). The first Pod then starts sooner
   drafts: true
   # How many such models each namespace may have
   maxModels: 10

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -279,4 +281,20 @@ func TestPushedLayerIsNoProof(t *testing.T) {
 	if second := s.apply(s.of("second", "")); second.Status.Packing.DoneBytes < weightsSize {
 		t.Errorf("the second namespace has not checked the layer: %+v", second.Status.Packing)
 	}
+}
+
+// TestSharedLayerIsRepaired: the other namespace has the same blob, so borrowing it would repair nothing.
+func TestSharedLayerIsRepaired(t *testing.T) {
+	s := newSite(t)
+	commit := s.commit("a")
+	s.apply(s.of("first", ""))
+	blobs, err := filepath.Glob(filepath.Join(s.dir, "docker/registry/v2/blobs/sha256/*/*/data"))
+	must(t, err)
+	for _, blob := range blobs {
+		if info, err := os.Stat(blob); err == nil && info.Size() > weightsSize {
+			must(t, os.Remove(blob))
+		}
+	}
+	s.has(s.apply(s.of("second", "")), commit, "")
+	s.hasSent(2)
 }

@@ -44,7 +44,7 @@ type regionState struct {
 	staleLabels map[string][]string
 	// waitingPods require a node with their model, and have none. It is nil until package scheduling has looked.
 	waitingPods map[string][]string
-	// requested are the nodes that should fetch a model for these Pods.
+	// requested are the nodes that should fetch a model for these Pods. A draft has an entry once its nodes are chosen.
 	requested map[string][]string
 	// expected are Pods that wait for such a download. Each has the name of its node, although it is not scheduled.
 	expected []corev1.Pod

@@ -11,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/model/publish"
 )
 
 // TestReportError: an error that a Job reports has the same message and cause in the hub.
@@ -23,6 +24,7 @@ func TestReportError(t *testing.T) {
 		"source registry": &sources.Error{Err: down},
 		"registry":        fmt.Errorf("layer: %w", down),
 		"secret":          missing,
+		"wrong file":      &sources.Error{Err: &publish.ChecksumError{Path: "a"}},
 		"other":           errors.New("disk is full"),
 		"outage":          &sources.Error{Err: &registry.Error{Registry: "a", Status: 503, Err: errors.New("busy")}},
 	} {
@@ -38,8 +40,8 @@ func TestReportError(t *testing.T) {
 		if got.Error() != err.Error() || RegistryAtFault(got) != RegistryAtFault(err) {
 			t.Errorf("%s: %v, the registry's %t; want %v, %t", name, got, RegistryAtFault(got), err, RegistryAtFault(err))
 		}
-		if MayPass(got) != (name == "outage") {
-			t.Errorf("%s: MayPass is %t", name, MayPass(got))
+		if MayPass(got) != (name == "outage") || IsWrongAtSource(got) != (name == "wrong file") {
+			t.Errorf("%s: MayPass is %t, and IsWrongAtSource %t", name, MayPass(got), IsWrongAtSource(got))
 		}
 		_, gotSource := errors.AsType[*sources.Error](got)
 		_, wantSource := errors.AsType[*sources.Error](err)

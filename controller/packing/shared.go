@@ -118,7 +118,8 @@ func (p *Packer) openLenders(ctx context.Context, t Task, images []lending.Image
 	opened := map[digest.Digest]bool{}
 	for _, proven := range []bool{true, false} {
 		for _, image := range images {
-			if image.IsProven != proven || image.Commit != commit || opened[image.Digest] || len(lenders) == maxLenders {
+			isOwn := image.Repository == t.To.Repository // the packing reuses its layers anyway
+			if isOwn || image.IsProven != proven || image.Commit != commit || opened[image.Digest] || len(lenders) == maxLenders {
 				continue
 			}
 			if lender, ok := p.openImage(ctx, t, image); ok {

@@ -42,6 +42,15 @@ func (all Lenders) layerWith(files []model.File) (lentLayer, bool) {
 	return lentLayer{}, false
 }
 
+// findIntact is layerWith, unless the registry has lost a part of that layer. Only an upload repairs it.
+func (all Lenders) findIntact(ctx context.Context, files []model.File) (lentLayer, bool) {
+	lent, ok := all.layerWith(files)
+	if ok {
+		ok, _ = hasLayer(ctx, lent.Repository, lent.layer) // the upload reports an outage
+	}
+	return lent, ok
+}
+
 // BytesOf returns the size of the layers that a Pack of these files can borrow.
 func (all Lenders) BytesOf(files []model.File, rules model.Rules) (size int64, err error) {
 	layers, groups, err := rules.PlanLayers(files)

@@ -45,7 +45,7 @@ func (p *packer) packLayer(ctx context.Context, i int) (model.Layer, error) {
 		}
 		state.clear()
 	}
-	if lent, ok := p.lenders.layerWith(p.groups[i]); ok {
+	if lent, ok := p.lenders.findIntact(ctx, p.groups[i]); ok {
 		layer, err := p.borrowLayer(ctx, i, lent, state)
 		if err == nil || ctx.Err() != nil {
 			return layer, err
@@ -88,7 +88,10 @@ func (p *packer) missingBytes(ctx context.Context) (size int64, err error) {
 		if err != nil {
 			return 0, err
 		}
-		if _, isLent := p.lenders.layerWith(files); !there && !isLent && !p.hasExpectedLayer(ctx, i) {
+		if there || p.hasExpectedLayer(ctx, i) {
+			continue
+		}
+		if _, isLent := p.lenders.findIntact(ctx, files); !isLent {
 			size += p.layers[i].Size
 		}
 	}

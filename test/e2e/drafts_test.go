@@ -3,6 +3,7 @@ package e2e
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"strings"
 	"syscall"
@@ -35,7 +36,7 @@ func newDraftUser(t *testing.T) firstUser {
 	importReader(t, u.cluster.Nodes...)
 	u.run("kubectl", "create", "namespace", "other")
 	u.install(map[string]any{"byName": map[string]any{
-		"namespaces":          []string{"default", "other"},
+		"namespaces":          []string{"*"},
 		"huggingFaceEndpoint": u.hub.HuggingFace, "modelScopeEndpoint": u.hub.ModelScope,
 	}})
 	u.awaitAdmission()
@@ -175,7 +176,8 @@ func TestDrafts(t *testing.T) {
 	}
 	cases := &queue{free: 3} // with overlap, they would wait behind tests that start only after this one
 	for name, test := range map[string]func(firstUser){
-		"Undisturbed": testUndisturbedDraft, "Source": testDraftSource, "Unsteered": testUnsteeredPod,
+		"Undisturbed": testUndisturbedDraft, "Source": testDraftSource, "Unsteered": testUnsteeredPod, "Teams": testTeamsWithKills,
+		"Tracker":    func(u firstUser) { testKillsOfDraft(u, "tracker") },
 		"Controller": func(u firstUser) { testKillsOfDraft(u, "controller") },
 		"Mirror":     func(u firstUser) { testKillsOfDraft(u, "mirror") },
 		"Peer":       func(u firstUser) { testKillsOfDraft(u, "peer") },
@@ -187,7 +189,7 @@ func TestDrafts(t *testing.T) {
 	}
 }
 
-// testUndisturbedDraft: source and node have the least work, and the image is the same as without a draft.
+// testUndisturbedDraft: source and node have the least work, also for a second namespace.
 func testUndisturbedDraft(u firstUser) {
 	d := u.addModel("plain", faults.Fault{})
 	d.begin("")
@@ -209,15 +211,19 @@ func testUndisturbedDraft(u firstUser) {
 	if more := d.receivedByNode() - received; more > 1<<20 {
 		u.t.Errorf("the change has cost the node %.0f bytes", more)
 	}
-	u.hasSentAtMost(2, d.model)
-
-	u.upgrade(map[string]any{"byName": map[string]any{"drafts": false}})
-	u.awaitAdmission()
-	d.model.reads(u.t, u.client, annotated("other", "without", "hf://"+d.name))
-	without := u.run("kubectl", "get", "mdist", d.claim, "--namespace=other", "--output=jsonpath={.status.digest}")
-	if with := d.status("digest"); with != without {
-		u.t.Errorf("the image is %s with a draft, and %s without", with, without)
+	d.model.reads(u.t, u.client, annotated("other", "second", "hf://"+d.name))
+	u.hasSentAtMost(1, d.model)
+	if now, err := d.inodes(); err != nil || now != inodes {
+		u.t.Errorf("the second namespace has made the shards %q of %q: %v", now, inodes, err)
 	}
+
+	u.run("kubectl", "create", "namespace", "third")
+	u.hubFault.Store(new(func(*http.Request) faults.Fault { return faults.Fault{Status: http.StatusServiceUnavailable} }))
+	third := annotated("third", "third", "hf://"+d.name)
+	third.Spec.Containers[0].Args[0] = "reread"
+	create(u.t, u.client, third)
+	hears(u.t, u.client, third, "the source is down, so the model has the commit "+d.commit)
+	u.run("kubectl", "wait", "--namespace=third", "pod/third", "--for=jsonpath={.status.phase}=Running", "--timeout=3m")
 }
 
 // changes starts a Pod and calls disturb at both stages of the change to the image. All Pods get the files.
@@ -241,16 +247,7 @@ func (d *drafted) changes(disturb func()) {
 
 // testKillsOfDraft kills a component during the download, while the Pod runs, and during the change to the image.
 func testKillsOfDraft(u firstUser, component string) {
-	// A deleted Pod returns at once. The kubelet would pause longer after each kill.
-	disturb := func() {
-		pods := []string{"--namespace", shoalNS, "--selector=app.kubernetes.io/component=" + component}
-		u.await(func() error {
-			return u.command(within(u.t), append([]string{"kubectl", "wait", "--for=condition=Ready", "pods"}, pods...)...).Run()
-		})
-		kill(u.t, u.world, component)
-		u.run(append([]string{"kubectl", "delete", "pods"}, pods...)...)
-		u.awaitAdmission()
-	}
+	disturb := func() { u.replace(component) }
 	d := u.addModel(component, faults.Fault{})
 	d.begin("")
 	ofDraft := d.reference()
@@ -261,6 +258,68 @@ func testKillsOfDraft(u firstUser, component string) {
 	resume()
 	d.changes(disturb)
 	d.endsWell(ofDraft)
+	if sent := u.sentOf(d.model); sent > 5*draftShard { // only the shard on its way may come again
+		u.t.Errorf("the source has sent %d bytes of %d", sent, 4*draftShard)
+	}
+}
+
+// replace kills a component. A deleted Pod returns at once, but the kubelet would pause longer after each kill.
+func (u firstUser) replace(component string) {
+	pods := []string{"--namespace", shoalNS, "--selector=app.kubernetes.io/component=" + component}
+	u.await(func() error {
+		return u.command(within(u.t), append([]string{"kubectl", "wait", "--for=condition=Ready", "pods"}, pods...)...).Run()
+	})
+	kill(u.t, u.world, component)
+	u.run(append([]string{"kubectl", "delete", "pods"}, pods...)...)
+	u.awaitAdmission()
+}
+
+// sentOf returns how many bytes the source has sent of the files with a model's names.
+func (u firstUser) sentOf(model *sample) (bytes int64) {
+	for name := range model.files {
+		bytes += u.hub.Sent(name)
+	}
+	return bytes
+}
+
+// testTeamsWithKills: two namespaces name two models, while components are killed in a seeded order.
+func testTeamsWithKills(u firstUser) {
+	const shard, kills = 16 << 20, 5
+	u.hubFault.Store(new(func(*http.Request) faults.Fault { return faults.Fault{Rate: 256 << 10} }))
+	models := map[*corev1.Pod]*sample{}
+	var pods []*corev1.Pod
+	for _, name := range []string{"one", "two"} {
+		model := fourShards(name, shard)
+		u.hub.Commit("Acme/"+name, model.files)
+		for _, namespace := range []string{"default", "other"} {
+			pod := annotated(namespace, name, "hf://Acme/"+name)
+			pods, models[pod] = append(pods, pod), model
+		}
+	}
+	random, components := rand.New(rand.NewPCG(1, 1)), []string{"controller", "mirror", "tracker", "peer", "registry"}
+	random.Shuffle(len(pods), func(i, k int) { pods[i], pods[k] = pods[k], pods[i] })
+	for step, k := range random.Perm(kills) {
+		before := u.sentOf(models[pods[0]])
+		if step < len(pods) {
+			create(u.t, u.client, pods[step])
+		}
+		u.await(func() error { // each kill is followed by progress
+			if sent := u.sentOf(models[pods[0]]); sent < min(before+shard/4, 4*shard) {
+				return fmt.Errorf("the source has sent %d bytes since step %d", sent-before, step)
+			}
+			return nil
+		})
+		u.replace(components[k])
+	}
+	u.hubFault.Store(nil)
+	for pod, model := range models {
+		u.finishes(model, pod)
+	}
+	u.run("kubectl", "wait", "--for=condition=Ready", "mdist", "--all", "--all-namespaces", "--timeout=3m")
+	copies := float64(u.sentOf(models[pods[0]])) / (8 * shard) // their files have the same names
+	if u.t.Logf("the source has sent %.2f copies", copies); copies > 1.5 {
+		u.t.Error("that is too much, although the mirror and the controller may each lose the segments on their way")
+	}
 }
 
 // testUnsteeredPod: no node fetches the draft, so it must not cost the packing anything.

@@ -81,7 +81,7 @@
     do: Look at the condition or cluster that the message names. It may have a problem.
   - name: Queued
     in: "`SourceResolved`, `Packaged`"
-    means: Shoal is working on as many models of this kind as it does at a time. The message names [the queue](first-pod.md#many-models-at-once).
+    means: Shoal is working on as many models of this kind as it does at a time. The message names [the queue](many-models.md#queues).
     who: nobody
   - name: SourcePauses
     in: "`SourceResolved`, `Packaged`"

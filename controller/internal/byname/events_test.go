@@ -21,3 +21,14 @@ func TestPodHearsOfMissingSignature(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestPodHearsOfDelay(t *testing.T) {
+	const delay = "the hub limits the rate of requests (status 429). Shoal waits until 2027-01-08T12:05:00Z"
+	for _, reason := range []string{conditions.ReasonQueued, conditions.ReasonSourcePauses} {
+		var md v1alpha1.ModelDistribution
+		md.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionPackaged, Status: metav1.ConditionFalse, Reason: reason, Message: delay}}
+		if got := new(request).describe(&md, ""); got.reason != reasonPreparing || !strings.Contains(got.message, delay) {
+			t.Errorf("%+v", got)
+		}
+	}
+}
