@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
@@ -55,7 +56,7 @@ func TestDeletionSparesSilentCluster(t *testing.T) {
 	s.copies.wait()
 	s.stores(md, md.Status.Digest, true)
 	var notes corev1.ConfigMapList
-	if must(t, s.client.List(t.Context(), &notes)); len(notes.Items) != 1 {
+	if must(t, s.client.List(t.Context(), &notes, client.HasLabels{"shoal.dev/delete-later"})); len(notes.Items) != 1 {
 		t.Errorf("nothing frees the image later: %+v", notes.Items)
 	}
 }

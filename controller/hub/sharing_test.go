@@ -36,7 +36,7 @@ func (s *site) of(namespace, secret string) *v1alpha1.ModelDistribution {
 // hasSent checks how many whole copies of the weights the source has sent.
 func (s *site) hasSent(copies int64) {
 	s.t.Helper()
-	const probes = 100
+	const probes = 8 << 10 // each packing checks the first KiB of a file
 	if sent := s.source.Sent(siteWeights); sent < copies*weightsSize || sent > copies*weightsSize+probes {
 		s.t.Fatalf("the source has sent %d bytes of %d, want %d copies", sent, weightsSize, copies)
 	}
@@ -174,6 +174,7 @@ func TestBorrowingWhileTheSourceIsDown(t *testing.T) {
 		}
 	}
 
+	s.fails(http.StatusBadGateway)
 	limited := s.of("limited", "")
 	limited.Spec.MaxBytes = new(int64)
 	if md := s.apply(limited); isPacked(md) || md.Status.NeededBytes != weightsSize+5 {

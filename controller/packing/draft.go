@@ -75,8 +75,8 @@ func (p *Packer) checkMostIsMissing(ctx context.Context, t Task, l listing) erro
 	for _, layer := range layers {
 		reused += layer.Size
 	}
-	lent, err := p.borrowableBytes(ctx, t, l)
-	if err == nil && max(reused, lent) > sizeOf(l.files)/2 {
+	isLent, err := p.canBorrowMost(ctx, t, l)
+	if isLent || reused > sizeOf(l.files)/2 {
 		return errMostIsThere
 	}
 	return err

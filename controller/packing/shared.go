@@ -104,7 +104,7 @@ func (p *Packer) packShared(
 		return nil, err
 	}
 	image := lending.Image{Place: t.place(), Digest: packed.Image.Digest(), Commit: commit}
-	if image.IsProven = p.areProven(ctx, t, packed.Unread, images); image.IsProven {
+	if image.IsProven = hasListedChecksums(packed, cfg.Files) && p.areProven(ctx, t, packed.Unread, images); image.IsProven {
 		image.Public = describePublic(ctx, t, cfg, commit, packed.Rules)
 	}
 	if err := p.Catalog.Add(ctx, of, image); err != nil && p.Log != nil { // the hub offers it later, without a proof
@@ -151,6 +151,13 @@ func (p *Packer) openImage(ctx context.Context, t Task, image lending.Image) (_ 
 	return publish.Lender{Repository: repo, Image: found, IsProven: image.IsProven}, err == nil
 }
 
+// hasListedChecksums reports whether an image's file table has the source's checksums. A user's record can put others there,
+// and a later commit would then reuse the wrong layer.
+func hasListedChecksums(packed *publish.PackResult, files []model.File) bool {
+	missing, err := publish.Lenders{{Image: packed.Image}}.MissingBytes(files, packed.Rules)
+	return missing == 0 && err == nil
+}
+
 // areProven reports whether each layer is one of a proven image. A user can push any layer into the task's repository.
 func (p *Packer) areProven(ctx context.Context, t Task, layers []model.Layer, images []lending.Image) bool {
 	layers = slices.Clone(layers)
@@ -173,23 +180,24 @@ func (p *Packer) areProven(ctx context.Context, t Task, layers []model.Layer, im
 	return len(layers) == 0
 }
 
-// borrowableBytes returns how much of a listing the cluster has for other namespaces. Only a login that may read it learns that.
-func (p *Packer) borrowableBytes(ctx context.Context, t Task, l listing) (int64, error) {
+// canBorrowMost reports whether the cluster has most of a listing for other namespaces. Only a login that may read it learns that.
+func (p *Packer) canBorrowMost(ctx context.Context, t Task, l listing) (bool, error) {
 	of := p.sharedAs(t)
 	if of == "" {
-		return 0, nil
+		return false, nil
 	}
 	images, err := p.Catalog.Images(ctx, of)
 	if err != nil {
-		return 0, err
+		return false, err
 	}
 	lenders := p.openLenders(ctx, t, images, l.revision)
 	defer lenders.Close()
-	size, err := lenders.BytesOf(l.files, t.Rules)
-	if size == 0 || err != nil {
-		return 0, err
+	missing, err := lenders.MissingBytes(l.files, t.Rules)
+	if missing >= sizeOf(l.files)/2 || err != nil {
+		return false, err
 	}
-	return size, probeAll(ctx, l.source, l.revision, []model.File{largestOf(l.files)})
+	err = probeAll(ctx, l.source, l.revision, []model.File{largestOf(l.files)})
+	return err == nil, err
 }
 
 // prober is a source on a model hub.

@@ -51,11 +51,11 @@ func (all Lenders) findIntact(ctx context.Context, files []model.File) (lentLaye
 	return lent, ok
 }
 
-// BytesOf returns the size of the layers that a Pack of these files can borrow.
-func (all Lenders) BytesOf(files []model.File, rules model.Rules) (size int64, err error) {
+// MissingBytes returns the size of the layers that a Pack of these files cannot borrow.
+func (all Lenders) MissingBytes(files []model.File, rules model.Rules) (size int64, err error) {
 	layers, groups, err := rules.PlanLayers(files)
 	for i := range layers {
-		if _, ok := all.layerWith(groups[i]); ok {
+		if _, ok := all.layerWith(groups[i]); !ok {
 			size += layers[i].Size
 		}
 	}

@@ -227,11 +227,6 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 	if err != nil {
 		return nil, err
 	}
-	for i, layer := range result.Image.Layers {
-		if i >= len(p.layers) || p.reused[i] || layer.Digest != p.layers[i].Digest || layer.Root != p.layers[i].Root {
-			result.Unread = append(result.Unread, layer)
-		}
-	}
 	for _, reused := range p.reused {
 		if reused {
 			result.LayersReused++
@@ -265,10 +260,15 @@ func (p *packer) finishImage(ctx context.Context, cfg PackConfig) (*PackResult, 
 	}
 	if kept := result.Image; kept != nil && kept.Index.Digest != "" && cfg.Expect == "" {
 		p.believed.Store(true)
-		result.Rules = rulesOfKept(kept.Layers, p.layers, result.Rules)
+		result.Rules, result.Unread = rulesOfKept(kept.Layers, p.layers, result.Rules), kept.Layers
 		p.dest.warn("the tag " + cfg.Tag + " has the same files already, and its image is kept; it was packed " +
 			"from another source or by other rules, so this source may not give it again if it is lost")
 		return result, nil
+	}
+	for i, layer := range p.layers {
+		if p.reused[i] {
+			result.Unread = append(result.Unread, layer)
+		}
 	}
 	result.Image = &model.Image{
 		Reference: cfg.Tag, Index: index, Manifest: docs.Manifests[0].Desc, Table: docs.Table.Desc, Layers: p.layers,
