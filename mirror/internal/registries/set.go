@@ -32,6 +32,9 @@ const maxDrafts = 512
 type Set struct {
 	cfg  SetConfig
 	live registry.Liveness
+	// draftStreams is the tuner of all drafts, because they share the controller's link. With its own tuner, each would
+	// find that more streams pay, at the cost of the others.
+	draftStreams *readahead.Tuner
 
 	mu     sync.RWMutex
 	byName map[string]*Client
@@ -58,9 +61,13 @@ type SetConfig struct {
 	Writer *writebehind.Files
 }
 
+func (c SetConfig) streamLimits() readahead.Limits {
+	return readahead.Limits{Least: 1, Most: c.Parallel, Total: max(c.Parallel, min(4*c.Parallel, 64)), Far: readahead.FarStreams}
+}
+
 // NewSet returns a Set with the configured registries.
 func NewSet(cfg SetConfig) (*Set, error) {
-	u := &Set{cfg: cfg, byName: map[string]*Client{}}
+	u := &Set{cfg: cfg, byName: map[string]*Client{}, draftStreams: readahead.NewTuner(cfg.streamLimits())}
 	for _, up := range cfg.Upstreams {
 		if err := u.addConfigured(up); err != nil {
 			return nil, err
@@ -249,19 +256,17 @@ func (u *Set) Close() {
 
 // open makes a client. Requests for manifests use Client.Quick, which gives up sooner.
 func (u *Set) open(cfg Upstream) *Client {
-	// A stream holds two slots for a moment, because its next range is requested early.
-	limits := readahead.Limits{
-		Least: 1, Most: u.cfg.Parallel, Total: max(u.cfg.Parallel, min(4*u.cfg.Parallel, 64)), Far: readahead.FarStreams,
-	}
+	limits := u.cfg.streamLimits()
 	limit, noRole, hasLogin := cfg.limiter(), new(sync.Map), new(atomic.Bool)
-	live := &u.live
-	if draft.Is(cfg.Name) { // all drafts have the controller's address, and one silent source must not fail the others
-		live = new(registry.Liveness)
+	live, streams := &u.live, readahead.NewTuner(limits)
+	if draft.Is(cfg.Name) {
+		live = new(registry.Liveness) // all drafts have the controller's address, and one silent source must not fail the others
+		streams = u.draftStreams
 	}
 	open := func(retry registry.Retry) *Client {
-		return &Client{
+		return &Client{ // a stream holds two slots for a moment, because its next range is requested early
 			cfg: cfg, retry: retry, stall: u.cfg.Stall, Limit: limit, Slots: make(chan struct{}, 2*limits.Total),
-			Streams: readahead.NewTuner(limits), clients: map[Repository]*registry.Repository{},
+			Streams: streams, clients: map[Repository]*registry.Repository{},
 			logins: u.cfg.Logins, acr: u.cfg.ACR, noRole: noRole, hasLogin: hasLogin, live: live,
 			DirectSlots: make(chan struct{}, maxDirectReads),
 		}
