@@ -11,7 +11,9 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"net"
 	"net/http"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
@@ -193,12 +195,17 @@ func newManager(cfg Config) (ctrl.Manager, error) {
 		pullNamespace = cfg.Member.Namespace
 	}
 	maps.Copy(cached, member.CacheObjects(pullNamespace))
+	// With a dialer, the lease has its own connection. Models can fill the controller's link, and the lost packets of
+	// watches would then hold up its renewal until the controller ends.
+	ofLease := rest.CopyConfig(cfg.REST)
+	ofLease.Dial = (&net.Dialer{Timeout: 30 * time.Second}).DialContext
 	return ctrl.NewManager(cfg.REST, ctrl.Options{
 		Scheme:  scheme,
 		Cache:   cache.Options{ByObject: cached},
 		Metrics: server.Options{BindAddress: "0"}, // the caller serves them
 
 		LeaderElection:                cfg.LeaderElect,
+		LeaderElectionConfig:          ofLease,
 		LeaderElectionID:              leaderLease,
 		LeaderElectionNamespace:       cfg.Namespace,
 		LeaderElectionReleaseOnCancel: true,
