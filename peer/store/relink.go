@@ -64,7 +64,8 @@ func (s *Store) Relink(ctx context.Context, specs []Spec, isAwaited func() bool)
 		if right, err := s.hashOwnFiles(ctx, &spec, isAwaited); !right {
 			return ignoreMissing(err) // the other blob was removed meanwhile
 		}
-		blob, err := s.CreateBlob(ctx, spec)
+		// An interrupted creation would leave an empty blob, which the next Relink takes for a download in progress.
+		blob, err := s.CreateBlob(context.WithoutCancel(ctx), spec)
 		if err != nil {
 			return err
 		}

@@ -2,8 +2,10 @@ package store_test
 
 import (
 	"bytes"
+	"context"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 
 	"github.com/opencontainers/go-digest"
@@ -84,6 +86,33 @@ func TestRelinkMakesLayer(t *testing.T) {
 	}
 	closeBlob(t, b)
 	checkFiles(t, makeAvailable(t, s, "m", l), l)
+}
+
+// TestRelinkIsInterrupted: the model is replaced as soon as the store knows of its new blob.
+func TestRelinkIsInterrupted(t *testing.T) {
+	l := small(t, 1)
+	for range 20 {
+		s := open(t, store.Config{})
+		for i := range l.Files {
+			fetchRaw(t, s, l.File(i))
+		}
+		before := len(s.Blobs())
+		ctx, interrupt := context.WithCancel(wait.Context(t))
+		go func() {
+			defer interrupt()
+			for ctx.Err() == nil && len(s.Blobs()) == before {
+				runtime.Gosched()
+			}
+		}()
+		_, _ = s.Relink(ctx, []store.Spec{spec(l)}, func() bool { return true }) // it may or may not notice
+		interrupt()
+		relink(t, s, spec(l))
+		b := create(t, s, spec(l))
+		if !b.Complete() {
+			t.Fatal("the layer has to be fetched")
+		}
+		closeBlob(t, b)
+	}
 }
 
 func TestRelinkMakesRawBlobs(t *testing.T) {
