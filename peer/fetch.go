@@ -100,7 +100,7 @@ func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img
 	both, ctx := errgroup.WithContext(ctx)
 	both.Go(func() error { return t.gate.AwaitConfirmation(ctx, repos) })
 	both.Go(func() error {
-		if err := t.fetchLayers(ctx, img); err != nil {
+		if err := t.fetchLayers(ctx, img, func(store.Spec) {}); err != nil {
 			return err
 		}
 		return t.keepAvailable(ctx, img, unchecked)
@@ -109,7 +109,7 @@ func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img
 }
 
 // fetchLayers fetches the layers into the store, several at once.
-func (t *task) fetchLayers(ctx context.Context, img *image.Image) error {
+func (t *task) fetchLayers(ctx context.Context, img *image.Image, fetched func(store.Spec)) error {
 	return layers.Each(ctx, img.Specs(), t.peer.layersAtOnce, func(ctx context.Context, spec store.Spec) error {
 		if err := t.peer.awaitPriority(ctx, t); err != nil {
 			return err
@@ -128,7 +128,11 @@ func (t *task) fetchLayers(ctx context.Context, img *image.Image) error {
 			layer.Blob().RequestDigest()
 		}
 		t.noteEarlierDamage(img, layer.Blob())
-		return layer.Wait(ctx)
+		if err := layer.Wait(ctx); err != nil {
+			return err
+		}
+		fetched(spec)
+		return nil
 	})
 }
 

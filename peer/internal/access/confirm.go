@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"slices"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -26,36 +28,56 @@ const proveAtOnce = 6
 // ErrClaimed means that a registry only claims to have a layer, and has not sent all of it to a mirror.
 var ErrClaimed = errors.New("the registry has not sent all of it yet")
 
+// Fetch fetches the layers of an image. It calls fetched once for each layer that is complete.
+type Fetch func(ctx context.Context, img *image.Image, fetched func(store.Spec)) error
+
 // ConfirmDuring calls fetch, and returns when the image's own repository has confirmed all layers. The
 // confirmation is saved: the node keeps the model across restarts, and while the registry is down. For an inline
 // volume, the registry is asked each time, because its answer concerns only this Pod.
-func (g *Gate) ConfirmDuring(
-	ctx context.Context, repos transfer.Repositories, img *image.Image,
-	fetch func(context.Context, *image.Image) error,
-) error {
+func (g *Gate) ConfirmDuring(ctx context.Context, repos transfer.Repositories, img *image.Image, fetch Fetch) error {
 	if img.Confirmed && g.cfg.Login == nil {
-		return fetch(ctx, img)
+		return fetch(ctx, img, func(store.Spec) {})
 	}
-	var claimed []store.Spec
-	both, bothCtx := errgroup.WithContext(ctx)
-	both.Go(func() (err error) {
-		claimed, err = g.confirmLayers(bothCtx, repos, img.Specs(), false)
-		if err == nil && len(claimed) == 0 {
-			g.saveConfirmed(bothCtx, img)
-		}
-		return err
+	specs := img.Specs()
+	fetched := make(chan store.Key, len(specs))
+	both, ctx := errgroup.WithContext(ctx)
+	both.Go(func() error {
+		defer close(fetched)
+		return fetch(ctx, img, func(spec store.Spec) { fetched <- spec.Key() })
 	})
-	both.Go(func() error { return fetch(bothCtx, img) })
-	if err := both.Wait(); err != nil || len(claimed) == 0 {
-		return err
+	both.Go(func() error {
+		claimed, err := g.confirmLayers(ctx, repos, slices.Values(specs), false)
+		if err != nil {
+			return err
+		}
+		// The registry has to prove that it has these layers, by sending them to the mirror. The download usually does that.
+		// The proof is collected at once, because a mirror that loses its disk would have to read the layer again.
+		if _, err := g.confirmLayers(ctx, repos, onceFetched(claimed, fetched), true); err != nil {
+			return err
+		}
+		g.saveConfirmed(ctx, img)
+		return nil
+	})
+	return both.Wait()
+}
+
+// onceFetched yields all layers: each when its key arrives, and the rest when fetched is closed.
+func onceFetched(layers []store.Spec, fetched <-chan store.Key) iter.Seq[store.Spec] {
+	return func(yield func(store.Spec) bool) {
+		for len(layers) > 0 {
+			i := 0
+			if key, open := <-fetched; open {
+				i = slices.IndexFunc(layers, func(l store.Spec) bool { return l.Key() == key })
+			}
+			if i < 0 {
+				continue
+			}
+			if !yield(layers[i]) {
+				return
+			}
+			layers = slices.Delete(layers, i, i+1)
+		}
 	}
-	// The registry still has to prove that it has these layers, by sending them to the mirror. Usually the mirror has
-	// already received most of them during the download above.
-	if _, err := g.confirmLayers(ctx, repos, claimed, true); err != nil {
-		return err
-	}
-	g.saveConfirmed(ctx, img)
-	return nil
 }
 
 // confirmLayers asks the image's own repository whether it has the layers. It returns those that the registry only
@@ -65,14 +87,14 @@ func (g *Gate) ConfirmDuring(
 // layers on its disk, or get them from other peers.
 //
 // If `read` is true, the mirror reads the claimed layers, and confirmLayers waits until all are confirmed.
-func (g *Gate) confirmLayers(ctx context.Context, repos transfer.Repositories, layers []store.Spec, read bool) (claimed []store.Spec, err error) {
+func (g *Gate) confirmLayers(ctx context.Context, repos transfer.Repositories, layers iter.Seq[store.Spec], read bool) (claimed []store.Spec, err error) {
 	var mu sync.Mutex
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(confirmAtOnce)
 	if read {
 		group.SetLimit(proveAtOnce)
 	}
-	for _, spec := range layers {
+	for spec := range layers {
 		group.Go(func() error {
 			ok, err := g.confirmLayer(ctx, repos, spec, read)
 			if !ok {
@@ -98,7 +120,7 @@ func (g *Gate) confirmSizes(ctx context.Context, repos transfer.Repositories, im
 	if err != nil || img.Confirmed || g.vouched.Load() || img.Size() <= min(room, trustedSize) {
 		return err
 	}
-	_, err = g.confirmLayers(ctx, repos, img.Specs(), false)
+	_, err = g.confirmLayers(ctx, repos, slices.Values(img.Specs()), false)
 	return err
 }
 

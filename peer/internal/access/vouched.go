@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
@@ -95,7 +96,7 @@ func (g *Gate) AwaitConfirmation(ctx context.Context, repos transfer.Repositorie
 	for attempt := range g.cfg.Retry.Attempts(ctx) {
 		img, err := g.readImage(ctx, repos, g.pinnedDigest().String())
 		if err == nil {
-			_, err = g.confirmLayers(ctx, repos, img.Specs(), true)
+			_, err = g.confirmLayers(ctx, repos, slices.Values(img.Specs()), true)
 		}
 		switch {
 		case err == nil:
