@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -258,7 +259,11 @@ func testKillsOfDraft(u firstUser, component string) {
 	resume()
 	d.changes(disturb)
 	d.endsWell(ofDraft)
-	if sent := u.sentOf(d.model); sent > 5*draftShard { // only the shard on its way may come again
+	shards := int64(5) // only the shard on its way may come again
+	if component == "mirror" {
+		shards = 8 // it has no volume, and may be killed before the node has collected the proofs of the other shards
+	}
+	if sent := u.sentOf(d.model); sent > shards*draftShard+1<<10 {
 		u.t.Errorf("the source has sent %d bytes of %d", sent, 4*draftShard)
 	}
 }
@@ -317,8 +322,8 @@ func testTeamsWithKills(u firstUser) {
 	}
 	u.run("kubectl", "wait", "--for=condition=Ready", "mdist", "--all", "--all-namespaces", "--timeout=3m")
 	copies := float64(u.sentOf(models[pods[0]])) / (8 * shard) // their files have the same names
-	if u.t.Logf("the source has sent %.2f copies", copies); copies > 1.5 {
-		u.t.Error("that is too much, although the mirror and the controller may each lose the segments on their way")
+	if u.t.Logf("the source has sent %.2f copies", copies); copies > 2.5 {
+		u.t.Error("that is too much, although the mirror loses its unfinished files, and the controller the segments on their way")
 	}
 }
 
@@ -368,7 +373,10 @@ func testDraftSource(u firstUser) {
 	pod := annotated("default", "scope", "modelscope://Acme/scope")
 	create(u.t, u.client, pod)
 	u.finishes(model, pod)
-	u.expect(u.run("kubectl", "logs", "--namespace", shoalNS, "daemonset/shoal-peer"), draft.ServerName+"/default/"+"scope")
+	fetchesDraft := regexp.MustCompile(`"model":"default\.use-scope-\w+","reference":"\w+\.` + regexp.QuoteMeta(draft.ServerName))
+	if log := u.run("kubectl", "logs", "--namespace", shoalNS, "daemonset/shoal-peer"); !fetchesDraft.MatchString(log) {
+		u.t.Errorf("the node has fetched no draft of the model:\n%s", log)
+	}
 }
 
 // TestDraftAccess: node and mirror have most of a gated model's draft. Another namespace gets none of it, and

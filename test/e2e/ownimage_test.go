@@ -105,7 +105,7 @@ func TestEndpointInOwnImage(t *testing.T) {
 
 	t.Log("a draft model is added")
 	u.hub.Commit("Acme/Draft", map[string][]byte{"config.json": []byte(`"draft"`)})
-	engine := u.onlinePod("engine", library, readDraft, "vllm", "serve", "Acme/Tiny", "--spec-model", "Acme/Draft")
+	engine := u.onlinePod("engine", library, readDraft, "vllm", "serve", "Acme/Tiny", "--served-model-name=tiny", "--spec-model", "Acme/Draft")
 	engine.Annotations[modeluse.Annotation] = "hf://Acme/Tiny"
 	u.expect(output(engine), `offline 1 "draft"`)
 
