@@ -49,8 +49,8 @@ const (
 	// podPatience is how much undisturbed time a Pod may need beyond its own download, and again after each outage.
 	// The hub's pauses are no longer than an outage, which lasts up to longestOutage.
 	podPatience, longestOutage = 10 * time.Second, 25 * time.Second
-	// wastedAtOnce is what one disturbance may cost the source: the requests under way, and those of a packing that
-	// finds the source working a moment before the draft does.
+	// wastedAtOnce is what one disturbance may cost the source. The requests under way are lost. A packing may also
+	// read a little, if it sees before the draft that the source works again.
 	wastedAtOnce = 2 * sourceRate
 )
 
