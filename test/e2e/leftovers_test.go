@@ -38,7 +38,7 @@ func TestNothingIsLeft(t *testing.T) {
 	}
 	command := buildProgram(t, "../cluster/cmd/cluster")
 	dir := filepath.Join(t.TempDir(), "world")
-	before := machineState(t)
+	before := tidyMachine(t)
 	for i := range rounds {
 		began := time.Now()
 		if i == rounds/2 {
@@ -86,7 +86,7 @@ func TestOneWorldAtATime(t *testing.T) {
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make e2e")
 	}
-	before := machineState(t)
+	before := tidyMachine(t)
 	cfg := cluster.Config{Tools: tools, Dir: filepath.Join(t.TempDir(), "world")}
 	w, err := cluster.New(within(t), cfg)
 	if err != nil {
@@ -107,7 +107,7 @@ func TestWorldsSideBySide(t *testing.T) {
 	if tools == "" {
 		t.Skip("SHOAL_TOOLS is not set: run make e2e")
 	}
-	before := machineState(t)
+	before := tidyMachine(t)
 	var hosts []*cluster.Host
 	var ends []func() error
 	for range cluster.Slots {
@@ -137,6 +137,18 @@ func TestWorldsSideBySide(t *testing.T) {
 		must(t, ends[slot]())
 	}
 	compare(t, before, machineState(t))
+}
+
+// tidyMachine returns the state of the machine without what a killed run has left in any slot. The next world
+// there removes that, which would count as a change.
+func tidyMachine(t *testing.T) map[string][]string {
+	t.Helper()
+	for slot := range cluster.Slot(cluster.Slots) {
+		w, err := cluster.New(within(t), cluster.Config{Tools: tools, Dir: t.TempDir(), Slot: slot})
+		must(t, err)
+		must(t, w.Close())
+	}
+	return machineState(t)
 }
 
 // machineState returns everything that a cluster could leave behind, as lines by kind.
