@@ -11,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/peer/store"
 )
 
 // isAlone requests the segments of a blob with further parameters.
@@ -54,4 +55,53 @@ func TestNotAloneWithAPassingBlob(t *testing.T) {
 	if d, _ := r.push(18 * mib); r.isAlone(d, "&alone=ask") {
 		t.Error("a node may read a passing blob without swarms")
 	}
+}
+
+func TestAloneWithADraft(t *testing.T) {
+	for name, passed := range map[string]int{"a second node at once": 0, "after a segment": 1} {
+		t.Run(name, func(t *testing.T) {
+			r := newDraftRig(t, 64*mib)
+			d, blob := r.push(21 * mib)
+			repo := Repository{Upstream: draftHost, Name: repoName}
+			confirming, err := r.mirror.Blob(wait.Context(t), repo, d)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer confirming.Close()
+			if !r.isAloneWithDraft(d) {
+				t.Error("the first node is not alone")
+			}
+			r.readSegments(d, blob, 0, passed)
+			if r.isAloneWithDraft(d) {
+				t.Error("the second node is alone")
+			}
+			if alone, err := r.mirror.blobs.WatchAlone(wait.Context(t), repo, d); alone || err != nil {
+				t.Errorf("the first node is still alone: %t, %v", alone, err)
+			}
+		})
+	}
+}
+
+// TestLaterNodeOfADraftStartsNoFill: it gets the file from the first node, and not from the source again.
+func TestLaterNodeOfADraftStartsNoFill(t *testing.T) {
+	r := newDraftRig(t, 64*mib)
+	d, blob := r.push(9 * mib)
+	r.finishDraft(d, blob, 0)
+	isOpen := func() bool {
+		_, ok := r.mirror.blobs.State(store.Key{Digest: d, Scope: draftHost})
+		return ok
+	}
+	wait.For(t, "the end of the window", func() bool { return !isOpen() })
+	if r.isAloneWithDraft(d) || isOpen() {
+		t.Error("the later node reads the file from the source")
+	}
+}
+
+func (r *rig) isAloneWithDraft(d digest.Digest) bool {
+	r.t.Helper()
+	alone, err := r.mirror.blobs.AskAlone(wait.Context(r.t), Repository{Upstream: draftHost, Name: repoName}, d)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	return alone
 }

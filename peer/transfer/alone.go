@@ -3,10 +3,13 @@ package transfer
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/url"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/internal/registry"
@@ -21,14 +24,11 @@ var aloneTimeout = 2 * time.Second
 // hashes and leases, and a third of the CPU time. If another node shows up or the mirror fails, it returns nil and
 // leaves the rest to the swarms. The error is that of the whole blob's sha256.
 func (f *rawFetch) fetchAlone(ctx context.Context) error {
-	repos := f.repositories()
-	if len(repos) == 0 || !repos[0].IsMirror() || f.blob.Complete() {
+	mirror := f.mirrorIfAlone(ctx, aloneTimeout)
+	if mirror == nil {
 		return nil
 	}
-	if !f.isAlone(ctx, repos[0], pullapi.AloneAsk, aloneTimeout) {
-		return nil
-	}
-	if err := f.readWhileAlone(ctx, repos[0]); err != nil {
+	if err := f.readWhileAlone(ctx, mirror); err != nil {
 		f.manager.log.Debug("the rest of a blob is fetched in swarms", "digest", f.key.Digest, "error", err)
 		return nil
 	}
@@ -36,16 +36,8 @@ func (f *rawFetch) fetchAlone(ctx context.Context) error {
 }
 
 func (f *rawFetch) readWhileAlone(ctx context.Context, mirror *registry.Repository) error {
-	ctx, cancel := context.WithCancel(ctx)
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	defer cancel()
-	watching.Go(func() {
-		defer cancel()
-		for alone := true; alone; {
-			alone = f.isAlone(ctx, mirror, pullapi.AloneWatch, segmentsTimeout)
-		}
-	})
+	ctx, stop := f.whileAlone(ctx, mirror)
+	defer stop()
 	// The last piece has its own request. With one request for the whole blob, the node would wait for the mirror's
 	// sha256 in addition to its own.
 	last := int64(f.blob.NumPieces()-1) * f.blob.PieceLength()
@@ -53,6 +45,70 @@ func (f *rawFetch) readWhileAlone(ctx context.Context, mirror *registry.Reposito
 		return err
 	}
 	return f.tryFetchMissing(ctx, Repositories{mirror}, last, f.size-last)
+}
+
+// leadDraft is fetchAlone for a file of a draft. It reads each segment while the mirror is still receiving it, because a
+// swarm could only begin after its last byte. The mirror keeps no copy, so the node joins the segment's swarm at once,
+// for later nodes. It sets joined[i] for each segment i that it has completed.
+func (f *rawFetch) leadDraft(ctx context.Context, joined []*joinedSwarm) {
+	mirror := f.mirrorIfAlone(ctx, segmentsTimeout) // no other mirror would be quicker
+	if mirror == nil {
+		return
+	}
+	alone, stop := f.whileAlone(ctx, mirror)
+	defer stop()
+	reading, alone := errgroup.WithContext(alone)
+	reading.SetLimit(segmentsAtOnce)
+	for i := 0; i < len(joined) && alone.Err() == nil; i++ {
+		described := make(chan model.Segment, 1)
+		reading.Go(func() (err error) {
+			off, n := model.SegmentSpan(i, f.size)
+			if err := f.tryFetchMissing(alone, Repositories{mirror}, off, n); err != nil {
+				return err
+			}
+			segment, ok := <-described
+			if !ok {
+				return errors.New("the mirror has not described a segment")
+			}
+			joined[i], err = f.joinDescribed(ctx, i, segment)
+			return err
+		})
+		// The next read waits for this, so that the mirror hashes each segment before it drops the bytes.
+		segment, err := f.describeSegment(alone, i)
+		if err != nil {
+			close(described)
+			break
+		}
+		described <- segment
+	}
+	if err := reading.Wait(); err != nil {
+		f.manager.log.Debug("the rest of a blob is fetched in swarms", "digest", f.key.Digest, "error", err)
+	}
+}
+
+// mirrorIfAlone returns the blob's mirror if only this node wants the blob, and otherwise nil.
+func (f *rawFetch) mirrorIfAlone(ctx context.Context, timeout time.Duration) *registry.Repository {
+	repos := f.repositories()
+	if len(repos) == 0 || !repos[0].IsMirror() || f.blob.Complete() || !f.isAlone(ctx, repos[0], pullapi.AloneAsk, timeout) {
+		return nil
+	}
+	return repos[0]
+}
+
+// whileAlone returns a context that ends when another node wants the blob. The caller calls stop.
+func (f *rawFetch) whileAlone(ctx context.Context, mirror *registry.Repository) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		defer cancel()
+		for alone := true; alone; {
+			alone = f.isAlone(ctx, mirror, pullapi.AloneWatch, segmentsTimeout)
+		}
+	})
+	return ctx, func() {
+		cancel()
+		watching.Wait()
+	}
 }
 
 // isAlone asks the mirror whether only this node wants the blob. Any failure means no.

@@ -226,7 +226,7 @@ func (m *Manager) start(ctx context.Context, r Request, repos Repositories) (*La
 	m.mu.Unlock()
 	m.running.Go(func() {
 		defer close(t.ended)
-		t.run(working, r.Streamed)
+		t.run(working, r)
 	})
 	return layer, nil
 }

@@ -41,6 +41,7 @@ type rawFetch struct {
 	described   map[int]model.Segment // from the mirror's last answer
 	wrongCopies int
 	tryAlone    bool // the next attempt begins with fetchAlone
+	isOfDraft   bool // each attempt begins with leadDraft
 	// unusable is why an answer of the mirror did not fit the blob. The mirror of another release may cut it into other
 	// segments. One of them could have the expected length by chance, and its hashes would never match.
 	unusable error
@@ -68,8 +69,7 @@ func (f *rawFetch) fetchSegments(ctx context.Context) (err error) {
 				return f.forgiveWrongCopy(ctx, err)
 			}
 		}
-		joined, err = joinInOrder(ctx, model.NumSegments(f.size), func(i int) (*joinedSwarm, error) { return f.joinSegment(ctx, i) })
-		if err != nil {
+		if joined, err = f.joinSegments(ctx); err != nil {
 			return err
 		}
 	}
@@ -79,6 +79,21 @@ func (f *rawFetch) fetchSegments(ctx context.Context) (err error) {
 	complete := make(chan struct{})
 	close(complete)
 	return f.forgiveWrongCopy(ctx, f.keepComplete(ctx, complete, nil))
+}
+
+// joinSegments returns when all segments are complete. The caller leaves their swarms, also after an error.
+func (f *rawFetch) joinSegments(ctx context.Context) ([]*joinedSwarm, error) {
+	led := make([]*joinedSwarm, model.NumSegments(f.size))
+	if f.isOfDraft {
+		f.leadDraft(ctx, led)
+	}
+	joined, err := joinInOrder(ctx, len(led), func(i int) (*joinedSwarm, error) {
+		if led[i] != nil {
+			return nil, nil
+		}
+		return f.joinSegment(ctx, i)
+	})
+	return append(joined, slices.DeleteFunc(led, func(j *joinedSwarm) bool { return j == nil })...), err
 }
 
 // forgiveWrongCopy returns nil if err says that the blob is wrong, and it may be fetched again. Otherwise it returns err.
@@ -132,27 +147,30 @@ func joinInOrder(ctx context.Context, n int, join func(i int) (*joinedSwarm, err
 // joinSegment joins the swarm of segment i. If the mirror does not describe the segment, joinSegment fetches it without
 // a swarm, and returns nil.
 func (f *rawFetch) joinSegment(ctx context.Context, i int) (*joinedSwarm, error) {
-	off, n := model.SegmentSpan(i, f.size)
 	segment, err := f.describeSegment(ctx, i)
-	storage, pieces := newSegmentStorage(f.blob, off, n), segment.Hashes.Pieces(model.PieceLength(n), n)
-	if err == nil {
-		err = storage.verifyHeld(pieces)
-	}
 	if err == nil {
 		var joined *joinedSwarm
-		joined, err = f.joinSwarm(ctx, swarm.Torrent{
-			Digest: f.key.Digest, Size: n, Root: segment.Root, Pieces: pieces,
-		}, storage, off)
-		if err == nil {
+		if joined, err = f.joinDescribed(ctx, i, segment); err == nil {
 			return joined, nil
 		}
-		// The node may be in this swarm already, for an image that gives the blob another size.
 	}
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
 	}
 	f.manager.log.Warn("a segment is fetched without a swarm", "digest", f.key.Digest, "segment", i, "error", err)
+	off, n := model.SegmentSpan(i, f.size)
 	return nil, f.fetchMissing(ctx, off, n)
+}
+
+// joinDescribed joins the swarm of segment i, unless the node has pieces with other hashes. It also fails if the node is
+// in this swarm already, for an image that gives the blob another size.
+func (f *rawFetch) joinDescribed(ctx context.Context, i int, segment model.Segment) (*joinedSwarm, error) {
+	off, n := model.SegmentSpan(i, f.size)
+	storage, pieces := newSegmentStorage(f.blob, off, n), segment.Hashes.Pieces(model.PieceLength(n), n)
+	if err := storage.verifyHeld(pieces); err != nil {
+		return nil, err
+	}
+	return f.joinSwarm(ctx, swarm.Torrent{Digest: f.key.Digest, Size: n, Root: segment.Root, Pieces: pieces}, storage, off)
 }
 
 // describeSegment returns the piece hashes of segment i. If the sha256 of the blob is verified, the node computes them

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/transfer/ranges"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
@@ -49,11 +50,11 @@ func newTransfer(m *Manager, spec store.Spec, blob *store.Blob, cancel context.C
 	}
 }
 
-// run fetches the layer and serves it until ctx ends, or until the layer cannot be fetched. See Request for streamed.
-func (t *transfer) run(ctx context.Context, streamed bool) {
+// run fetches the layer and serves it until ctx ends, or until the layer cannot be fetched. r has started the transfer.
+func (t *transfer) run(ctx context.Context, r Request) {
 	fetch := t.fetchPieces
 	if t.key.Root.IsZero() {
-		fetch = (&rawFetch{transfer: t, tryAlone: streamed}).fetchSegments
+		fetch = (&rawFetch{transfer: t, tryAlone: r.Streamed, isOfDraft: draft.Is(r.Reference)}).fetchSegments
 	}
 	err := t.adoptFiles(ctx)
 	for err == nil && ctx.Err() == nil {

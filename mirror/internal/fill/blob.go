@@ -147,6 +147,17 @@ func (c *Cache) Stores(repo registries.Repository, d digest.Digest) bool {
 	return ok
 }
 
+// findFill returns the fill of a blob, or nil. It starts none.
+func (c *Cache) findFill(repo registries.Repository, d digest.Digest) *fill {
+	up, err := c.cfg.Upstreams.Find(repo.Upstream)
+	if err != nil {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.fills[up.BlobKey(d)]
+}
+
 // localSize returns the size of a blob that is on disk or arriving.
 func (c *Cache) localSize(key store.Key) (size int64, ok bool) {
 	c.mu.Lock()

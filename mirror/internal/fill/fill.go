@@ -33,6 +33,8 @@ type fill struct {
 	readInParts, digestAwaited atomic.Bool
 	// received counts the bytes that upstream has sent.
 	received atomic.Int64
+	// wasAsked means that a node has asked whether it is alone with this file of a draft.
+	wasAsked atomic.Bool
 
 	mu sync.Mutex
 	// size and one of blob and window are set before opened is closed, unless the blob cannot be opened.

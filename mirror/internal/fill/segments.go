@@ -56,7 +56,9 @@ func (c *Cache) Segments(ctx context.Context, repo registries.Repository, d dige
 		return known, err // with a size, a node asks again
 	}
 	defer blob.Close()
-	blob.fill.noteShared()
+	if !draft.Is(repo.Upstream) {
+		blob.fill.noteShared()
+	}
 	out := model.SegmentList{Size: blob.Size(), From: from}
 	if from < 0 || from >= model.NumSegments(out.Size) {
 		return out, fmt.Errorf("blob %s has %d segments, there is no number %d: %w", d, model.NumSegments(out.Size), from, pullapi.ErrRange)
@@ -81,13 +83,7 @@ func (c *Cache) Segments(ctx context.Context, repo registries.Repository, d dige
 // Received returns how many bytes of a blob upstream has sent, if the segment with the byte at off is still arriving.
 // Otherwise it returns 0: more bytes would not help a node that waits there.
 func (c *Cache) Received(repo registries.Repository, d digest.Digest, off int64) int64 {
-	up, err := c.cfg.Upstreams.Find(repo.Upstream)
-	if err != nil {
-		return 0
-	}
-	c.mu.Lock()
-	f := c.fills[up.BlobKey(d)]
-	c.mu.Unlock()
+	f := c.findFill(repo, d)
 	if f == nil || !f.isOpen() || off < 0 || off >= f.size {
 		return 0
 	}
