@@ -195,21 +195,25 @@ func newManager(cfg Config) (ctrl.Manager, error) {
 		pullNamespace = cfg.Member.Namespace
 	}
 	maps.Copy(cached, member.CacheObjects(pullNamespace))
-	// With a dialer, the lease has its own connection. Models can fill the controller's link, and the lost packets of
-	// watches would then hold up its renewal until the controller ends.
-	ofLease := rest.CopyConfig(cfg.REST)
-	ofLease.Dial = (&net.Dialer{Timeout: 30 * time.Second}).DialContext
 	return ctrl.NewManager(cfg.REST, ctrl.Options{
 		Scheme:  scheme,
 		Cache:   cache.Options{ByObject: cached},
 		Metrics: server.Options{BindAddress: "0"}, // the caller serves them
 
 		LeaderElection:                cfg.LeaderElect,
-		LeaderElectionConfig:          ofLease,
+		LeaderElectionConfig:          withOwnConnection(cfg.REST),
 		LeaderElectionID:              leaderLease,
 		LeaderElectionNamespace:       cfg.Namespace,
 		LeaderElectionReleaseOnCancel: true,
 	})
+}
+
+// withOwnConnection is for the lease. Models can fill the controller's link, and the lost packets of watches would then
+// hold up its renewal until the controller ends.
+func withOwnConnection(shared *rest.Config) *rest.Config {
+	own := rest.CopyConfig(shared)
+	own.Dial = (&net.Dialer{Timeout: 30 * time.Second}).DialContext // client-go shares no transport with a dialer
+	return own
 }
 
 // addMember adds the loops of a member, and lets people see the nodes of this cluster.
