@@ -31,8 +31,8 @@ type drafted struct {
 	release func()
 }
 
-func newDraftUser(t *testing.T) firstUser {
-	u := newFirstUser(t, 1)
+func newDraftUser(t *testing.T, nodes int) firstUser {
+	u := newFirstUser(t, nodes)
 	u.prepare()
 	importReader(t, u.cluster.Nodes...)
 	u.run("kubectl", "create", "namespace", "other")
@@ -62,26 +62,33 @@ func (u firstUser) addModel(name string, fault faults.Fault) *drafted {
 // begin creates the first Pod, and returns when its node has three shards of the draft.
 func (d *drafted) begin(options string) {
 	d.t.Helper()
-	before := d.receivedByNode()
 	d.first = annotated("default", strings.TrimPrefix(d.name, "Acme/"), "hf://"+d.name+options)
 	d.first.Spec.Containers[0].Args[0] = "reread"
-	create(d.t, d.client, d.first)
-	d.await(func() error {
-		if got := d.receivedByNode() - before; got < 3*draftShard {
-			return fmt.Errorf("the node has %.0f bytes of %s", got, d.name)
-		}
-		return nil
-	})
+	d.awaitThreeShards(d.first, 0)
 	if !draft.Is(d.reference()) {
 		d.t.Fatalf("the cluster fetches %q", d.reference())
 	}
 	d.isUnscheduled(d.first)
 }
 
-func (u firstUser) receivedByNode() (bytes float64) {
+// awaitThreeShards creates a Pod for node k, and returns when that has received three shards.
+func (d *drafted) awaitThreeShards(pod *corev1.Pod, k int) {
+	d.t.Helper()
+	before := d.receivedByNode(k)
+	pod.Spec.NodeSelector = map[string]string{corev1.LabelHostname: d.cluster.Nodes[k].Name}
+	create(d.t, d.client, pod)
+	d.await(func() error {
+		if got := d.receivedByNode(k) - before; got < 3*draftShard {
+			return fmt.Errorf("the node has %.0f bytes of %s", got, d.name)
+		}
+		return nil
+	})
+}
+
+func (u firstUser) receivedByNode(k int) (bytes float64) {
 	u.t.Helper()
 	u.await(func() (err error) {
-		bytes, err = u.metric(within(u.t), u.cluster.Nodes[0], "shoal_peer_received_bytes_total")
+		bytes, err = u.metric(within(u.t), u.cluster.Nodes[k], "shoal_peer_received_bytes_total")
 		return err
 	})
 	return bytes
@@ -185,9 +192,13 @@ func TestDrafts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cases.await(t, false)
-			test(newDraftUser(t))
+			test(newDraftUser(t, 1))
 		})
 	}
+	t.Run("SecondNode", func(t *testing.T) {
+		cases.await(t, false)
+		testSecondNodeOfDraft(newDraftUser(t, 2))
+	})
 }
 
 // testUndisturbedDraft: source and node have the least work, also for a second namespace.
@@ -199,7 +210,7 @@ func testUndisturbedDraft(u firstUser) {
 	resume := d.runsUnpacked()
 	inodes, err := d.inodes()
 	must(u.t, err)
-	received := d.receivedByNode()
+	received := d.receivedByNode(0)
 	resume()
 	d.changes(func() {})
 	d.endsWell(ofDraft)
@@ -209,7 +220,7 @@ func testUndisturbedDraft(u firstUser) {
 		}
 		return nil
 	})
-	if more := d.receivedByNode() - received; more > 1<<20 {
+	if more := d.receivedByNode(0) - received; more > 1<<20 {
 		u.t.Errorf("the change has cost the node %.0f bytes", more)
 	}
 	d.model.reads(u.t, u.client, annotated("other", "second", "hf://"+d.name))
@@ -225,6 +236,19 @@ func testUndisturbedDraft(u firstUser) {
 	create(u.t, u.client, third)
 	hears(u.t, u.client, third, "the source is down, so the model has the commit "+d.commit)
 	u.run("kubectl", "wait", "--namespace=third", "pod/third", "--for=jsonpath={.status.phase}=Running", "--timeout=3m")
+}
+
+// testSecondNodeOfDraft: the first node has read most of the model alone, and gives that to the second one.
+func testSecondNodeOfDraft(u firstUser) {
+	d := u.addModel("second-node", faults.Fault{})
+	d.begin("")
+	second := annotated("default", "second", "hf://"+d.name)
+	d.awaitThreeShards(second, 1)
+	d.release()
+	d.finishes(d.model, second)
+	d.stillReads()
+	d.awaitCondition("Ready")
+	u.hasSentAtMost(1, d.model)
 }
 
 // changes starts a Pod and calls disturb at both stages of the change to the image. All Pods get the files.
@@ -383,7 +407,7 @@ func testDraftSource(u firstUser) {
 // neither does the Pod whose token is then revoked.
 func TestDraftAccess(t *testing.T) {
 	overlap(t)
-	u := newDraftUser(t)
+	u := newDraftUser(t, 1)
 	u.run("kubectl", "create", "secret", "generic", "hf", "--from-literal=token="+modelhubtest.Token)
 	u.run("kubectl", "create", "secret", "generic", "hf", "--from-literal=token=hf_REVOKED", "--namespace=other")
 	d := u.addModel("guarded", faults.Fault{Cut: true})
