@@ -185,7 +185,7 @@ func (r *Region) DesireModels(models ...wire.DesiredModel) {
 // OpenStore opens the store of a node in dir, with the peer's default for digests.
 func OpenStore(t *testing.T, dir string, quota int64) *store.Store {
 	t.Helper()
-	s, err := store.Open(t.Context(), store.Config{Dir: filepath.Join(dir, "store"), Quota: quota, DigestsOnDemand: true})
+	s, err := store.Open(t.Context(), store.Config{Dir: filepath.Join(dir, "store"), Quota: quota, DigestsOnDemand: true, HugePages: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -192,6 +192,9 @@ func (b *Blob) writeFiles(p []byte, off int64) error {
 			return false, err
 		}
 		defer b.store.openFiles.release(f)
+		if b.store.cfg.HugePages {
+			b.store.preparePages(f, b.layout.files[file].size, at, n)
+		}
 		err = b.watches[file].during(func() (fileStat, error) { return statOpen(f.File) }, func() error {
 			return f.writeInTurn(p[:n], at)
 		})

@@ -88,8 +88,10 @@
 //	blobfolder.go, state.go           create and load a blob's folder and state file
 //	blob.go, reader.go, hashlayer.go  read and write blobs
 //	filecache.go, programs.go         keep files open
+//	hugepages.go                      give files pages of 2 MiB
 //	buffers.go                        limit the memory and the goroutines for hashing
 //	syncer.go, sync.go, syncmodel.go  write to the disk in the background
+//	writestep.go                      how much of that the disk gets at once
 //	recover.go, lostwrites.go         survive crashes, power failures and failed writes
 //	verifypieces.go, verifydigest.go  verify pieces and whole blobs
 //	ondemand.go                       compute the sha256 of a layer only if somebody needs it

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // fileCache keeps files open: those in use, and the most recently used others. Without it, a model with many files
@@ -28,7 +29,9 @@ type openFile struct {
 	users    int
 	gone     bool // not in the cache any more; the last user closes it
 
-	writing sync.Mutex // see writeInTurn
+	writing    sync.Mutex    // see writeInTurn
+	prepared   []atomic.Bool // for each huge page; see preparePages
+	countPages sync.Once     // makes prepared
 }
 
 // writeInTurn lets one goroutine write at a time. Linux does so too, but its other writers spin on the lock of the inode.

@@ -15,6 +15,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
+	"github.com/shoal-project/shoal/internal/disk/hugepage"
 )
 
 // Config says where a store is and how much space it may take. Only Dir is required.
@@ -33,6 +34,8 @@ type Config struct {
 	// SyncFirst makes a model visible only when it is on the disk. It is for programs that read the folder of models
 	// themselves: after a power failure, they may start before the store has hidden damaged files.
 	SyncFirst bool
+	// HugePages keeps new files in pages of 2 MiB where Linux offers them. It is for files that programs will map.
+	HugePages bool
 	// OpenFiles is the number of files that are kept open. 0 means 256.
 	OpenFiles int
 	// DigestsOnDemand computes the sha256 of a blob with a pieces root only for Blob.RequestDigest, Blob.VerifyDigest
@@ -84,6 +87,7 @@ type Store struct {
 	modelsDir  string
 	openFiles  *fileCache
 	buffers    bufferPool
+	hugePages  hugepage.Loader
 	hashers    semaphore // half the CPUs, or of the container's limit, hash pieces; Pods need the others
 	syncer     *syncer
 	fsync      func(*os.File) error      // for the content of blobs and models; tests replace it
@@ -155,6 +159,9 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if err := s.scanAll(ctx); err != nil {
 		s.dirLock.Close()
 		return nil, fmt.Errorf("store %s: %w", cfg.Dir, err)
+	}
+	if cfg.HugePages {
+		s.probeHugePages()
 	}
 	s.syncer.stop = concurrent.Start(context.WithoutCancel(ctx), s.syncer.run)
 	s.pinsDue = make(chan struct{}, 1)

@@ -12,13 +12,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/transfer/ranges"
 )
 
 // This file makes one blob durable.
-
-// writeStep is how many bytes the syncer gives to the disk at once, or one piece if that is longer. Two steps
-// are on their way, which a disk of 125 MB/s writes in 70 ms.
-const writeStep = 4 << 20
 
 // syncLater tells the syncer about a change.
 func (b *Blob) syncLater() { b.requestSync(false) }
@@ -48,13 +45,19 @@ func (b *Blob) isSynced() bool {
 // syncBehind implements syncJob. It writes pieces in steps, so that little is left for the fsync.
 func (b *Blob) syncBehind(ctx context.Context, pace func(int64)) error {
 	var started []int
+	step := &b.store.syncer.step
 	for more, began := true, time.Now(); more; {
-		next, bytes := b.takeUnwritten()
+		size := step.size()
+		next, bytes := b.takeUnwritten(size)
 		pace(bytes)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		more = b.writePieces(next, started) && bytes >= writeStep
+		writing := time.Now()
+		more = b.writePieces(next, started) && bytes >= size
+		if len(started) > 0 { // otherwise nothing was awaited
+			step.note(bytes, time.Since(writing))
+		}
 		if started = next; time.Since(began) > yieldFor && !b.Complete() {
 			break // the link is faster than the disk: save the progress
 		}
@@ -67,12 +70,12 @@ func (b *Blob) syncBehind(ctx context.Context, pace func(int64)) error {
 	return err
 }
 
-// takeUnwritten returns the pieces for the next step, and their size.
-func (b *Blob) takeUnwritten() (pieces []int, bytes int64) {
+// takeUnwritten returns the pieces for the next step, and their size. It takes at least one.
+func (b *Blob) takeUnwritten(step int64) (pieces []int, bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	first := slices.IndexFunc(b.unwritten, func(eight byte) bool { return eight != 0 })
-	for i := 8 * first; first >= 0 && i < b.pieces && bytes < writeStep; i++ {
+	for i := 8 * first; first >= 0 && i < b.pieces && bytes < step; i++ {
 		if b.unwritten.Has(i) {
 			b.unwritten.Clear(i)
 			_, n := b.pieceSpan(i)
@@ -94,9 +97,13 @@ func (b *Blob) writePieces(start, await []int) bool {
 
 // eachRange calls write for the parts of files that have these pieces. b.syncLock is held.
 func (b *Blob) eachRange(pieces []int, write func(f *os.File, at, n int64) error) error {
+	var runs []ranges.Run
 	for _, i := range pieces {
-		off, n := b.pieceSpan(i)
-		err := b.layout.forEachExtent(off, n, func(file int, at, n int64) (bool, error) {
+		runs = ranges.Append(runs, i, len(pieces))
+	}
+	for _, run := range runs {
+		off := int64(run.First) * b.pieceLength
+		err := b.layout.forEachExtent(off, int64(run.Count)*b.pieceLength, func(file int, at, n int64) (bool, error) {
 			return true, b.flush(file, func(f *os.File) error { return write(f, at, n) })
 		})
 		if err != nil {

@@ -45,6 +45,7 @@ type syncer struct {
 	wakeup  chan struct{}
 	stop    func()
 	working semaphore // held from taking a job until its end
+	step    writeStep
 
 	mu   sync.Mutex // no other lock is taken under it
 	jobs map[syncJob]queuedJob

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sys/unix"
@@ -109,9 +110,16 @@ func (s *Store) syncUnpacked(ctx context.Context, r modelRecord, pace func(int64
 	entries := 0
 	err := each(func(f *os.File, size int64) (err error) {
 		entries++
-		for off := int64(0); off+writeStep <= size && err == nil && ctx.Err() == nil; off += writeStep {
-			pace(writeStep)
-			err = errors.Join(disk.StartWriting(f, off, writeStep), disk.AwaitWriting(f, max(0, off-writeStep), writeStep))
+		step := &s.syncer.step
+		for off := int64(0); off+step.size() <= size && err == nil && ctx.Err() == nil; {
+			n := step.size()
+			pace(n)
+			writing := time.Now()
+			if err = disk.StartWriting(f, off, n); err == nil && off > 0 {
+				err = disk.AwaitWriting(f, max(0, off-mostStep), min(off, mostStep))
+				step.note(n, time.Since(writing))
+			}
+			off += n
 		}
 		return err
 	})

@@ -90,7 +90,7 @@ func (f *peerFlags) openStore(ctx context.Context, governor *yield.Governor) (*s
 	isUrgent, isAwaited := f.isDownloadUrgent, f.isAwaited
 	return store.Open(ctx, store.Config{
 		Dir: f.dir, Quota: int64(f.quota), KeepFree: free, PostponeDigests: &isUrgent, Logger: f.Log,
-		Pacer: governor, Awaited: &isAwaited, DigestsOnDemand: !f.alwaysHashLayers,
+		Pacer: governor, Awaited: &isAwaited, DigestsOnDemand: !f.alwaysHashLayers, HugePages: true,
 		SyncFirst: f.kubeletDir == "", // Pods get their files from the peer, and other programs from the folder
 	})
 }
