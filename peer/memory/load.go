@@ -11,6 +11,8 @@ import (
 
 	"github.com/docker/go-units"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/shoal-project/shoal/internal/disk/hugepage"
 )
 
 // Config says how much Load reads, and how fast. The zero value reads as much as memory has room for.
@@ -38,8 +40,8 @@ const (
 	// spanSize is how many bytes of a file are checked at once. With 16 MiB, the system calls cost almost nothing, and
 	// disk reads are long and sequential.
 	spanSize = 16 << 20
-	// readSize is the size of one read. Load's buffers take Parallel times this size in total.
-	readSize = 1 << 20
+	// readSize is the size of one read. Load's buffers take up to Parallel times this size in total.
+	readSize = hugepage.Size
 )
 
 // Result is the outcome of Load.
@@ -108,6 +110,7 @@ type loader struct {
 	had        int64        // bytes that were in memory before
 	left       atomic.Int64 // bytes of the budget
 	read       atomic.Int64
+	hugePages  hugepage.Loader
 	buffers    sync.Pool
 }
 
@@ -117,6 +120,7 @@ func (l *loader) loadFile(ctx context.Context, f *os.File, size int64) error {
 	if parallel <= 0 {
 		parallel = 4
 	}
+	stopReadAhead(f) // it would put small pages into the places of the next huge ones
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(parallel)
 	for off := int64(0); off < size && ctx.Err() == nil; off += spanSize {
@@ -147,7 +151,7 @@ func (l *loader) loadSpan(ctx context.Context, f *os.File, off, n int64) error {
 	}
 	for _, s := range missing {
 		for at := s.off; at < s.off+s.n; {
-			got, err := l.readAt(ctx, f, at, min(readSize, s.off+s.n-at))
+			got, err := l.readAt(ctx, f, at, min(readSize-at%readSize, s.off+s.n-at))
 			if err != nil || got == 0 {
 				return err
 			}
@@ -157,8 +161,7 @@ func (l *loader) loadSpan(ctx context.Context, f *os.File, off, n int64) error {
 	return nil
 }
 
-// readAt reads n bytes at off, so that they are in the page cache. Nobody uses the content of the buffer. It returns 0
-// if the file has become shorter.
+// readAt reads n bytes at off, so that they are in the page cache. It returns 0 if the file has become shorter.
 func (l *loader) readAt(ctx context.Context, f *os.File, off, n int64) (int64, error) {
 	if err := ctx.Err(); err != nil {
 		return 0, err
@@ -171,17 +174,28 @@ func (l *loader) readAt(ctx context.Context, f *os.File, off, n int64) (int64, e
 			return 0, err
 		}
 	}
-	buf, _ := l.buffers.Get().(*[]byte)
+	got, err := l.readIntoCache(f, off, n)
+	l.read.Add(got)
+	if l.cfg.Progress != nil {
+		l.cfg.Progress(got)
+	}
+	return got, err
+}
+
+// readIntoCache prefers a huge page, which also needs no copy.
+func (l *loader) readIntoCache(f *os.File, off, n int64) (int64, error) {
+	if n == hugepage.Size && l.hugePages.Load(f, off) {
+		return n, nil
+	}
+	if have, err := bytesInMemory(f, off, n); err != nil || have == n { // the attempt may have read small pages
+		return have, err
+	}
+	buf, _ := l.buffers.Get().(*[readSize]byte)
 	if buf == nil {
-		b := make([]byte, readSize)
-		buf = &b
+		buf = new([readSize]byte)
 	}
 	defer l.buffers.Put(buf)
-	got, err := f.ReadAt((*buf)[:n], off)
-	l.read.Add(int64(got))
-	if l.cfg.Progress != nil {
-		l.cfg.Progress(int64(got))
-	}
+	got, err := f.ReadAt(buf[:n], off)
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}

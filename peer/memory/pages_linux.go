@@ -93,4 +93,7 @@ func dropPages(f *os.File) error {
 	return unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED)
 }
 
+// stopReadAhead makes each read of the descriptor fetch only its own bytes.
+func stopReadAhead(f *os.File) { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_RANDOM) }
+
 func pageSize() int64 { return int64(os.Getpagesize()) }

@@ -15,3 +15,4 @@ func bytesInMemory(*os.File, int64, int64) (int64, error) { return 0, errPlatfor
 func missingSpans(*os.File, int64, int64) ([]span, error) { return nil, errPlatform }
 func dropPages(*os.File) error                            { return errPlatform }
 func deactivate(*os.File, int64, int64) error             { return errPlatform }
+func stopReadAhead(*os.File)                              {}
