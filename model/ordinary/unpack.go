@@ -2,6 +2,7 @@ package ordinary
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/internal/disk/hugepage"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/tarscan"
 )
@@ -275,7 +277,9 @@ func (u *unpacker) writeFile(name string, mode fs.FileMode, size int64, from io.
 	if err != nil {
 		return err
 	}
-	n, err := io.CopyBuffer(struct{ io.Writer }{f}, struct{ io.Reader }{io.LimitReader(from, size)}, u.buf)
+	pages := hugepage.NewWriter(f, 0)
+	n, err := io.CopyBuffer(pages, struct{ io.Reader }{io.LimitReader(from, size)}, u.buf)
+	err = cmp.Or(err, pages.Flush())
 	u.written += n
 	if err == nil && n < size {
 		err = fmt.Errorf("ends after %d of %d bytes: %w", n, size, io.ErrUnexpectedEOF)

@@ -14,6 +14,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/disk/hugepage"
 	"github.com/shoal-project/shoal/internal/transfer/readahead"
 	"github.com/shoal-project/shoal/model"
 )
@@ -143,7 +144,9 @@ func appendToFile(ctx context.Context, root *os.Root, file model.TarFile, saved 
 		_, err = f.Seek(saved, io.SeekStart)
 	}
 	if err == nil {
-		err = r.copyTo(ctx, file.Size-saved, f, sum)
+		pages := hugepage.NewWriter(f, saved)
+		err = r.copyTo(ctx, file.Size-saved, pages, sum)
+		err = cmp.Or(err, pages.Flush()) // also after an error, for the next Pull
 	}
 	if err == nil {
 		err = f.Sync()
