@@ -93,6 +93,7 @@ func (p *Peer) disk() wire.Disk {
 	return wire.Disk{
 		Size: size, Free: free, Room: -missing,
 		WriteRate: speeds.WriteRate, LinkRate: speeds.LinkRate, WriteCache: speeds.WriteCache,
+		SmallPages: p.cfg.Store.HasSmallPages(),
 	}
 }
 

@@ -91,4 +91,6 @@ type Disk struct {
 	WriteRate  int64 `json:"writeRate,omitempty"`
 	LinkRate   int64 `json:"linkRate,omitempty"`
 	WriteCache int64 `json:"writeCache,omitempty"`
+	// SmallPages means that Linux does not give the files of models pages of 2 MiB.
+	SmallPages bool `json:"smallPages,omitempty"`
 }

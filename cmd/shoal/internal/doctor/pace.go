@@ -70,3 +70,13 @@ func describeSlowDisk(node string, s nodespeed.Speeds, size int64) string {
 	}
 	return text
 }
+
+// judgePages names the nodes whose models are in small pages. A download without Shoal gets no larger ones there, so this is
+// advice.
+func judgePages(r *Report, nodes []string) {
+	if len(nodes) > 0 {
+		r.add(CheckDisks, OK, table.Names(nodes)+": Linux gives models no pages of 2 MiB, so an engine that maps them loads more slowly",
+			"put peer.dir on XFS with Linux 5.18 or later, or on ext4 with Linux 6.16 or later; "+
+				"if it is there already, the node's memory is too fragmented")
+	}
+}

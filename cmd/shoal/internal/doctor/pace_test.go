@@ -52,3 +52,16 @@ func TestPaceDescribesLongestWait(t *testing.T) {
 		}
 	}
 }
+
+func TestSmallPages(t *testing.T) {
+	for _, small := range []bool{false, true} {
+		f := healthy(t)
+		f.fleet.value.Clusters[0].Nodes[0].Disk.SmallPages = small
+		var r Report
+		judgeDisks(&r, &Config{}, f)
+		last := r.Findings[len(r.Findings)-1]
+		if says := strings.HasPrefix(last.Says, "n1: Linux gives models no pages of 2 MiB"); says != small || last.Level != OK {
+			t.Errorf("small pages %v: %+v", small, r.Findings)
+		}
+	}
+}

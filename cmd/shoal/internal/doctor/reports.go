@@ -164,9 +164,13 @@ func judgeDisks(r *Report, cfg *Config, f *facts) {
 		return
 	}
 	room, speeds, largest := map[string]int64{}, map[string]nodespeed.Speeds{}, int64(0)
+	var smallPages []string
 	for _, c := range all {
 		for i := range c.Nodes {
 			if n := &c.Nodes[i]; !n.Silent && n.Disk.Size > 0 {
+				if n.Disk.SmallPages {
+					smallPages = append(smallPages, inCluster(c, n.Name))
+				}
 				room[inCluster(c, n.Name)] = c.RoomLeft(n)
 				speeds[inCluster(c, n.Name)] = nodespeed.Speeds{
 					WriteRate: n.Disk.WriteRate, LinkRate: n.Disk.LinkRate, WriteCache: n.Disk.WriteCache,
@@ -184,6 +188,7 @@ func judgeDisks(r *Report, cfg *Config, f *facts) {
 	}
 	judgeRoom(r, cfg, room)
 	judgePace(r, speeds, cmp.Or(cfg.ModelSize, largest))
+	judgePages(r, smallPages)
 }
 
 // sizeOf returns the size of the ModelDistribution with this name on the nodes, or 0.
