@@ -170,6 +170,9 @@ func AnonymousClient(authorities func() ([]byte, error), allow ...Role) *tls.Con
 func clientConfig(roots func() (*x509.CertPool, error), allow []Role) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
+		// Shoal's servers choose the first one. With the default list, each handshake would also compute a spare key for P-384,
+		// which takes longer than all its other steps. P-256 remains for Go's FIPS mode.
+		CurvePreferences: []tls.CurveID{tls.X25519MLKEM768, tls.CurveP256},
 		// The standard check compares host names, which these certificates do not have. VerifyConnection checks the
 		// chain and the role instead.
 		InsecureSkipVerify: true, // replaced by VerifyConnection
