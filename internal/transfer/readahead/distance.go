@@ -6,8 +6,9 @@ import (
 )
 
 const (
-	// farAnswer is how long the quickest answer of a far server takes at least.
-	farAnswer = 50 * time.Millisecond
+	// farAnswer is how long the quickest answer of a far server takes at least. Within a region, it takes a few
+	// milliseconds. At 20 ms, a connection that loses 1 % of its packets carries only 7 Mbit/s.
+	farAnswer = 20 * time.Millisecond
 	// FarStreams is Limits.Far for downloads. On a long link, a trial takes seconds, and a little
 	// loss leaves one connection a small part of the link.
 	FarStreams = 16
