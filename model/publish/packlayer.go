@@ -171,7 +171,7 @@ type layerUpload struct {
 }
 
 func (u *layerUpload) openStream() upload.Stream {
-	u.stream = newLayerStream(u.from, u.layers[u.index], u.groups[u.index], &u.streams)
+	u.stream = u.streamLayer(u.from, u.index)
 	return u
 }
 

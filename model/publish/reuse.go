@@ -195,7 +195,7 @@ func (p *packer) findByPieces(ctx context.Context, i int, similar []model.Layer)
 		}
 		left = append(left, candidate{l, hashes})
 	}
-	stream := newLayerStream(p.source, p.layers[i], p.groups[i], &p.streams)
+	stream := p.streamLayer(p.source, i)
 	defer stream.close()
 	buf := make([]byte, model.HashLayerPiece)
 	for len(left) > 0 && stream.at < stream.layer.Size {

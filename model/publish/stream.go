@@ -23,6 +23,7 @@ import (
 // order. It hashes them at the same time. Only one goroutine may use it.
 type layerStream struct {
 	source Source
+	ahead  filesAhead
 	files  []model.File
 	layer  model.Layer // the SHA256 of a file is set after its last byte was read
 	shared *streamCounts
@@ -49,6 +50,17 @@ func newLayerStream(source Source, layer model.Layer, files []model.File, shared
 	s := &layerStream{source: source, files: files, layer: layer, shared: shared, sha256: sha256.New(), pieces: new(model.PieceHasher)}
 	s.layer.Files = append([]model.TarFile(nil), layer.Files...)
 	_, s.skeleton = s.layer.SkeletonBefore(0)
+	s.ahead.source = source
+	return s
+}
+
+// streamLayer returns a stream of layer i. Only the model's own source is read ahead: a copy nearby has no round trips
+// to hide, and its nodes send few files at once.
+func (p *packer) streamLayer(from Source, i int) *layerStream {
+	s := newLayerStream(from, p.layers[i], p.groups[i], &p.streams)
+	if _, isNearby := from.(nearbyCopy); !isNearby && !isSequential(from) {
+		s.ahead.left = p.groups[i]
+	}
 	return s
 }
 
@@ -128,7 +140,7 @@ func (s *layerStream) openFile(ctx context.Context, offset int64) error {
 	meter := flowmeter.From(ctx)
 	meter.Begin(flowmeter.Reading)
 	defer meter.End(flowmeter.Reading)
-	content, err := s.source.Open(ctx, f.Path, offset)
+	content, err := s.ahead.open(ctx, f.Path, offset)
 	if err != nil {
 		return fmt.Errorf("open %q: %w", f.Path, err)
 	}
@@ -188,8 +200,9 @@ func (s *layerStream) explainChecksum(err error, path string) error {
 	return wrong
 }
 
-// close closes the open file.
+// close closes the open files.
 func (s *layerStream) close() {
+	s.ahead.close()
 	if s.content != nil {
 		s.content.Close()
 	}

@@ -35,6 +35,7 @@ func Open(ctx context.Context, tuner *Tuner, f File, offset int64) io.ReadCloser
 	ctx, cancel := context.WithCancel(retry.OnThrottle(ctx, func() { tuner.Throttle(time.Now()) }))
 	tuner.CountBlobs(1)
 	r := &readAhead{tuner: tuner, memory: tuner.memoryFor(ctx), file: f, ctx: ctx, next: offset}
+	r.leaveTuner = sync.OnceFunc(func() { tuner.CountBlobs(-1) })
 	r.memory.files.Add(1)
 	r.readable.L = &r.mu
 	r.close = sync.OnceFunc(func() {
@@ -43,7 +44,7 @@ func Open(ctx context.Context, tuner *Tuner, f File, offset int64) io.ReadCloser
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.closed = true
-		tuner.CountBlobs(-1)
+		r.leaveTuner()
 		r.memory.files.Add(-1)
 		r.memory.held.Add(-int64(r.held))
 	})
@@ -58,12 +59,13 @@ const wakeBytes = 512 << 10
 
 // readAhead is an open file. One goroutine reads it, and one goroutine per range fills the buffers.
 type readAhead struct {
-	tuner    *Tuner
-	memory   *Memory
-	file     File
-	ctx      context.Context // of Open: io.Reader has no parameter for it
-	close    func()
-	fetching sync.WaitGroup
+	tuner      *Tuner
+	memory     *Memory
+	file       File
+	ctx        context.Context // of Open: io.Reader has no parameter for it
+	close      func()
+	leaveTuner func() // gives the file's share of the streams to the others
+	fetching   sync.WaitGroup
 
 	mu             sync.Mutex
 	readable       sync.Cond
@@ -143,6 +145,9 @@ func (r *readAhead) fetchRange(offset int64, part *fileRange) {
 	r.lastLength, r.lastTook = len(part.buf), time.Since(asked)
 	r.tuner.noteRange(r.file, r.lastLength, r.lastTook)
 	r.goOn()
+	if r.running == 0 && r.next == r.file.Size { // its reader may come much later
+		r.leaveTuner()
+	}
 }
 
 // goOn follows the progress of a range. The caller holds r.mu.
