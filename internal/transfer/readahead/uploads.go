@@ -34,15 +34,12 @@ func (u *uploads) reset(why resetCause) {
 	}
 }
 
-func (u *uploads) grow(streams int) int {
-	if u.seemsFull { // a few more can show that this has changed, and delay the others less
-		return streams + max(streams/4, min(streams, 4))
-	}
-	return 2 * streams
-}
+// growUploads doubles a few uploads, and adds less to many: 1, 2, 4, 8, 12, 16, 20, 25. Those that a trial adds in vain
+// cannot pause before the end of their chunks, and delay the first layers for that long.
+func growUploads(streams int) int { return streams + max(streams/4, min(streams, 4)) }
 
 func (u *uploads) steps(t *Tuner, rate float64) steps {
-	return steps{grow: u.grow, mayTryFewer: t.doubtsStreams(rate)}
+	return steps{grow: growUploads, mayTryFewer: t.doubtsStreams(rate)}
 }
 
 func (u *uploads) observe(t *Tuner, s sample, now time.Time) {
