@@ -217,15 +217,18 @@ func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Des
 		return nil, err
 	}
 	c.planBlobs(graph.blobs)
-	var manifests tally
 	var absent []bool
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	asking.Go(func() { absent = c.findAbsent(ctx, graph.manifests) })
+	end := &copyEnd{copier: c, cfg: cfg, graph: graph, absent: func() []bool {
+		asking.Wait()
+		return absent
+	}}
 	err = c.dest.writeImage(ctx, imageParts{
-		tag: cfg.ToTag, count: len(c.blobs), missingBytes: c.missingBytes,
+		tag: cfg.ToTag, count: len(c.blobs), missingBytes: c.missingBytes, prepare: end.prepare, finish: end.finish,
 		send: func(ctx context.Context, i int) ([]ocispec.Descriptor, error) {
 			err := c.copyBlob(ctx, i)
 			if told, ok := errors.AsType[*registry.Error](err); image != nil && ok && errors.Is(err, errdef.ErrNotFound) && told.IsOf(c.from) {
@@ -233,29 +236,12 @@ func (c *copier) copyGraph(ctx context.Context, cfg CopyConfig, root ocispec.Des
 			}
 			return c.blobs[i : i+1], err
 		},
-		finish: func(ctx context.Context) (err error) {
-			if err := c.checkTarget(ctx, cfg, graph); err != nil { // the tag may be new
-				return err
-			}
-			var tags imageTags
-			asking.Wait()
-			hasModelPack := graph.modelPack.Raw != nil
-			asking.Go(func() { tags = c.dest.lookUpTags(ctx, cfg.ToTag, hasModelPack) })
-			manifests, err = c.pushManifests(ctx, graph, absent, cfg.ToTag, cfg.mayLoseSignatures)
-			if err == nil {
-				err = c.checkListed(ctx, cfg, graph)
-			}
-			clear(absent) // for another round
-			if asking.Wait(); err == nil {
-				result.ModelPack, err = c.dest.writeTags(ctx, graph.root, graph.modelPack, tags)
-			}
-			return err
-		},
 	})
 	if err != nil {
 		return nil, err
 	}
-	c.countBytes(result, manifests)
+	result.ModelPack = end.modelPack
+	c.countBytes(result, end.manifests)
 	return result, nil
 }
 

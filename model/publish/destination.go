@@ -70,7 +70,9 @@ type imageParts struct {
 	missingBytes func(ctx context.Context) (int64, error)
 	// send makes sure that the registry has part i, and returns its blobs.
 	send func(ctx context.Context, i int) ([]ocispec.Descriptor, error)
-	// finish writes the manifests and the tags.
+	// prepare may write untagged manifests while the parts are checked. It may be nil.
+	prepare func(ctx context.Context) error
+	// finish writes the other manifests and the tags.
 	finish func(ctx context.Context) error
 }
 
@@ -120,9 +122,16 @@ func (d *destination) sendParts(ctx context.Context, parts imageParts) error {
 		if round == 1 {
 			d.warnOfUnread()
 		}
+		var prepared error
+		var preparing sync.WaitGroup
+		if parts.prepare != nil {
+			preparing.Go(func() { prepared = parts.prepare(ctx) })
+		}
 		err = d.findExpired(ctx, blobs)
-		if err == nil {
-			err = parts.finish(ctx)
+		if preparing.Wait(); err == nil {
+			if err = prepared; err == nil {
+				err = parts.finish(ctx)
+			}
 			if err == nil {
 				return d.checkRepairs(ctx)
 			} else if registry.Classify(err) != registry.Missing {

@@ -99,12 +99,12 @@ func (m method) afterRefusal(r request, status int, seen evidence) (next method,
 // nextChunk returns the length for the chunk after one that took some time. sent is what the attempt
 // has sent so far. A chunk grows only to less than that, so an interruption costs less than half of
 // the work. On a fast link the lengths are 8, 8, 8, 16, 30, 60, ... MiB. After two chunks of a large
-// blob, a chunk may have half of the blob: each one ends with an idle round trip.
+// blob, only chunkTime limits them: each one ends with an idle round trip.
 func nextChunk(length int64, took time.Duration, sent, size int64) int64 {
 	inTime := float64(length) * chunkTime.Seconds() / max(took, time.Millisecond).Seconds()
 	most := sent - firstChunk
 	if size >= largeBlob && sent >= 2*firstChunk {
-		most = max(most, size/2)
+		most = maxChunk
 	}
 	return fitParts(min(int64(inTime), most))
 }

@@ -108,7 +108,7 @@ func TestChunksFitPartsOfS3(t *testing.T) {
 
 // Each chunk of a large blob costs a round trip, so there are few of them on a fast link. On a slow one, they take 10 s.
 func TestChunksOfALargeBlob(t *testing.T) {
-	for perSecond, want := range map[int64][]int64{100 * mib: {8, 8, 510, 498}, 2 * mib: {8, 8, 20, 20}} {
+	for perSecond, want := range map[int64][]int64{100 * mib: {8, 8, 1000, 8}, 2 * mib: {8, 8, 20, 20}} {
 		const size = 1 << 30
 		var got []int64
 		for sent, length := int64(0), int64(firstChunk); sent < size && len(got) < len(want); {
