@@ -26,6 +26,7 @@ var comparisons = []comparison{
 	{name: "disk", what: "the disk of a node, its mirror or its neighbour writes 125 MB/s (needs root)", measure: (*region).compareDisk},
 	{name: "dirty", what: "such a node, and a model of twice the machine's limit for dirty pages (only with --only)", measure: (*region).compareDirty, onlyByName: true},
 	{name: "dirty-disk", what: "the same with half of --size as a limit for that disk (needs Linux 6.2; only with --only)", measure: (*region).compareDirtyDisk, onlyByName: true},
+	{name: "load", what: "an engine loads a node's copy, beside one in pages of 2 MiB: at once, after the sync, and after a preload", measure: (*region).compareLoad},
 	{name: "floor", what: "CPU time of a node, from a mirror and from a neighbour", measure: (*region).compareFloor},
 	{name: "mirror", what: "CPU time of an empty mirror, beside a proxy that only hashes, writes and sends", measure: (*region).compareMirror},
 	{name: "libtorrent", what: "from one node to another without TLS", measure: (*region).compareLibtorrent, plaintext: true},

@@ -18,6 +18,7 @@ import (
 
 type flags struct {
 	size, only, dir string
+	diskDir         string
 	runs            int
 	shoal, before   string
 	crane, python   string
@@ -62,6 +63,7 @@ Comparisons:
 	fl.StringVar(&f.only, "only", "", "comma-separated list of comparisons (default: all)")
 	fl.IntVar(&f.runs, "runs", 3, "number of runs that count")
 	fl.StringVar(&f.dir, "dir", "/dev/shm", "folder for all data, which is removed at the end")
+	fl.StringVar(&f.diskDir, "disk-dir", "/var/tmp", "folder on ext4 or XFS for the comparison load")
 	fl.StringVar(&f.shoal, "shoal", "bin/shoal", "the shoal program to measure")
 	fl.StringVar(&f.before, "before", "", "folder with the source and the program shoal of an earlier release, named after it, which is measured in turns")
 	fl.StringVar(&f.crane, "crane", "bin/crane", "the program crane")

@@ -108,7 +108,9 @@ func newSuite(f flags) (s *suite, err error) {
 		return nil, err
 	}
 	left, err := filepath.Glob(filepath.Join(f.dir, dirPrefix+"*"))
-	for _, dir := range left {
+	onDisk, diskErr := filepath.Glob(filepath.Join(f.diskDir, dirPrefix+"*"))
+	err = errors.Join(err, diskErr)
+	for _, dir := range slices.Concat(left, onDisk) {
 		err = errors.Join(err, sample.Remove(dir))
 	}
 	if err != nil {
