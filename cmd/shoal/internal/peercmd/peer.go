@@ -7,6 +7,7 @@
 //	endpoint.go   the registry endpoint for containerd
 //	gossip.go     how the peer finds its neighbours and its tracker
 //	memory.go     how much memory stays free
+//	runtime.go    fewer wake-ups of the Go runtime
 //	yield.go      limits for transfers beside busy Pods
 //
 // check.go, probe.go, bind.go and uninstall.go each have the subcommand of that name.
@@ -138,6 +139,9 @@ This needs root and CAP_SYS_ADMIN.`,
 func runPeer(ctx context.Context, f *peerFlags) (err error) {
 	if err := f.prepare(ctx); err != nil {
 		return err
+	}
+	if err := calmMonitor(); err != nil {
+		f.Log.Debug("the runtime's monitor thread keeps its pace", "error", err)
 	}
 	governor, err := f.newGovernor()
 	if err != nil {
