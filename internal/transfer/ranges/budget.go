@@ -40,8 +40,8 @@ const (
 	// crowdTime is flightTime for a crowded node. Its rate is measured over steadyTime: at 20 Mbit/s, a few blocks that
 	// arrive together would double the rate of an ordinary Meter.
 	crowdTime, steadyTime = time.Second, 2 * time.Second
-	// fewNeighbours are never a crowd. More than largeCrowd are one before the rate is known.
-	fewNeighbours, largeCrowd = 8, 16
+	// fewNeighbours are never a crowd. As a crowd, 16 nodes at 40 Mbit/s took a third longer (ADR 8).
+	fewNeighbours = 16
 	// sharedRuns is the number by which the tracker divides the length of a run if several nodes are downloading.
 	sharedRuns = 4
 	// leaseStreams and neighbourStreams limit the requests of a node in one way. Each needs 0.3 MiB of memory.
@@ -57,16 +57,16 @@ const (
 // Budget decides how many bytes a node has in flight: as many as arrive in a fixed time. The layers that the node is
 // fetching get equal parts. The zero value is usable, also by several goroutines.
 type Budget struct {
-	mu          sync.Mutex
-	all         Meter
-	steady      Meter     // like all, over steadyTime
-	began, last time.Time // of the bytes that have arrived without a pause of steadyTime
-	byWay       [ways]Meter
-	total       [ways]int64
-	fast, slow  bool
-	belowSince  time.Time // since when this download has stayed below slowRate; zero if it has not
-	roundTrip   time.Duration
-	layers      int
+	mu         sync.Mutex
+	all        Meter
+	steady     Meter     // like all, over steadyTime
+	last       time.Time // when bytes last arrived
+	byWay      [ways]Meter
+	total      [ways]int64
+	fast, slow bool
+	belowSince time.Time // since when this download has stayed below slowRate; zero if it has not
+	roundTrip  time.Duration
+	layers     int
 }
 
 // Received records that n bytes have arrived.
@@ -76,7 +76,7 @@ func (b *Budget) Received(way Way, n int64, now time.Time) {
 	b.updateFast(now) // the rate may have fallen since the last call
 	b.all.Add(n, now)
 	if now.Sub(b.last) > steadyTime {
-		b.began, b.belowSince = now, time.Time{}
+		b.belowSince = time.Time{}
 	}
 	b.last = now
 	b.steady.span = steadyTime
@@ -212,14 +212,9 @@ func (b *Budget) Crowd(pieceLength int64, now time.Time) Flight {
 }
 
 // IsCrowded reports whether the node is not fast, and has too many neighbours to request a piece from each: these pieces
-// would take more than 1.5 s. A node whose rate is not known yet is crowded only in a largeCrowd, because ranges
-// need further connections.
+// would take more than 1.5 s.
 func (b *Budget) IsCrowded(neighbours int, pieceLength int64, now time.Time) bool {
-	b.mu.Lock()
-	isKnown := now.Sub(b.began) >= steadyTime && now.Sub(b.last) <= steadyTime
-	b.mu.Unlock()
-	many := neighbours > largeCrowd || neighbours > fewNeighbours && isKnown
-	return many && !b.IsFast(now) && 2*neighbours > 3*b.Crowd(pieceLength, now).Pieces
+	return neighbours > fewNeighbours && !b.IsFast(now) && 2*neighbours > 3*b.Crowd(pieceLength, now).Pieces
 }
 
 func (b *Budget) flightWithin(rate *Meter, d time.Duration, pieceLength int64, now time.Time) Flight {

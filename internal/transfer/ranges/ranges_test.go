@@ -125,14 +125,14 @@ func TestIsCrowded(t *testing.T) {
 		neighbours       int
 		want             bool
 	}{
-		"few neighbours":         {2_500_000, 0, 8, false},
-		"20 Mbit/s":              {2_500_000, 0, 15, true},
-		"blocks arrive together": {2_500_000, 2 * mib, 15, true},
-		"100 Mbit/s":             {12_500_000, 0, 15, false},
+		"few neighbours":         {2_500_000, 0, 16, false},
+		"20 Mbit/s":              {2_500_000, 0, 17, true},
+		"blocks arrive together": {2_500_000, 2 * mib, 17, true},
+		"100 Mbit/s":             {12_500_000, 0, 17, false},
 		"a fast node":            {0, 8 * mib, 50, false},
 	} {
 		var b Budget
-		if got := b.IsCrowded(tt.neighbours, mib/2, start); got != (tt.neighbours > largeCrowd) {
+		if got := b.IsCrowded(tt.neighbours, mib/2, start); got != (tt.neighbours > fewNeighbours) {
 			t.Errorf("%s: before the first byte, crowded is %t", name, got)
 		}
 		now := receive(&b, Neighbours, tt.perSecond, receive(&b, Neighbours, tt.perSecond, start))
