@@ -12,16 +12,18 @@ import (
 )
 
 // Small files share a layer. One after another, each would cost its round trips, and would be too short for many
-// connections. So up to maxFilesAhead are opened early, while they have less than maxBytesAhead together.
-const maxFilesAhead, maxBytesAhead = 8, 16 << 20
+// connections. So up to maxFilesAhead are opened early, while they have less than maxBytesAhead together. All
+// layers that share their Uploads stop at maxSharedBytesAhead, which limits the memory for their ranges.
+const maxFilesAhead, maxBytesAhead, maxSharedBytesAhead = 8, 16 << 20, 32 << 20
 
 // filesAhead opens the files of one layer in order. Only one goroutine may use it.
 type filesAhead struct {
 	source    Source
-	left      []model.File // that may still be opened early
-	opened    []*earlyFile // in order
-	bytes     int64        // their size
-	throttled atomic.Bool  // the source has refused a request as one too many
+	left      []model.File  // that may still be opened early
+	opened    []*earlyFile  // in order
+	bytes     int64         // their size
+	shared    *atomic.Int64 // the same for all layers; needed only if there are files left
+	throttled atomic.Bool   // the source has refused a request as one too many
 }
 
 // earlyFile is a file that is opened in the background.
@@ -49,7 +51,8 @@ func (a *filesAhead) open(ctx context.Context, path string, offset int64) (io.Re
 		return content, err
 	}
 	f := a.opened[0]
-	a.opened, a.bytes = a.opened[1:], a.bytes-f.file.Size
+	a.opened = a.opened[1:]
+	a.count(-f.file.Size)
 	a.openNext(ctx)
 	if <-f.begun; f.err != nil {
 		return nil, errors.Join(f.err, f.Close())
@@ -58,12 +61,23 @@ func (a *filesAhead) open(ctx context.Context, path string, offset int64) (io.Re
 }
 
 func (a *filesAhead) openNext(ctx context.Context) {
-	for len(a.left) > 0 && len(a.opened) < maxFilesAhead && a.bytes < maxBytesAhead && !a.throttled.Load() {
+	for len(a.left) > 0 && a.hasRoom() {
 		ctx, stop := context.WithCancel(ctx)
 		f := &earlyFile{file: a.left[0], stop: stop, begun: make(chan struct{})}
-		a.left, a.opened, a.bytes = a.left[1:], append(a.opened, f), a.bytes+f.file.Size
+		a.left, a.opened = a.left[1:], append(a.opened, f)
+		a.count(f.file.Size)
 		go f.begin(ctx, a.source)
 	}
+}
+
+func (a *filesAhead) hasRoom() bool {
+	hasMemory := a.bytes < maxBytesAhead && a.shared.Load() < maxSharedBytesAhead
+	return hasMemory && len(a.opened) < maxFilesAhead && !a.throttled.Load()
+}
+
+func (a *filesAhead) count(bytes int64) {
+	a.bytes += bytes
+	a.shared.Add(bytes)
 }
 
 // close closes the files that nobody has asked for.
@@ -74,6 +88,7 @@ func (a *filesAhead) close() {
 	for _, f := range a.opened {
 		<-f.begun
 		f.Close()
+		a.count(-f.file.Size)
 	}
 	a.opened = nil
 }

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model/internal/upload"
@@ -28,7 +29,8 @@ type Uploads struct {
 	budget       *upload.Budget
 	most, wanted int
 	noBBR        bool
-	told         sync.Once // that most is lower
+	told         sync.Once    // that most is lower
+	bytesAhead   atomic.Int64 // see filesAhead
 }
 
 // NewUploads returns an unused budget. In a container, it fits the memory limit.
@@ -48,6 +50,7 @@ func (d *destination) setUploads(uploads *Uploads, parallel int, inTurns bool) {
 	if uploads == nil {
 		uploads = NewUploads(UploadConfig{})
 	}
+	d.uploads = uploads
 	d.uploader.Turns = upload.NewTurns(uploads.budget, parallel, inTurns)
 	if parallel <= 0 && uploads.most < uploads.wanted {
 		uploads.told.Do(func() {

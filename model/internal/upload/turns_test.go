@@ -176,3 +176,29 @@ func TestTurnsPassAStalledBlob(t *testing.T) {
 		}
 	})
 }
+
+// The link carries 16 connections, and each needs 64 s for a shard. A trial with 32 would make the first one take 85 s.
+func TestTrialsHardlyDelayTheFirstShard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 32 * mib
+		began, first := time.Now(), new(atomic.Int64)
+		target := committing{limitedTarget{link: rate.NewLimiter(8*mib, Block), perConnection: mib / 2}, func() {
+			first.CompareAndSwap(0, int64(time.Since(began)))
+		}}
+		sendModel(t, target, NewTurns(NewBudget(32), 0, true), 32, zeroBlob(size), new(crowd))
+		if took := time.Duration(first.Load()); took > 75*time.Second {
+			t.Errorf("the first shard is complete after %v", took)
+		}
+	})
+}
+
+// committing tells of each complete blob.
+type committing struct {
+	limitedTarget
+	committed func()
+}
+
+func (c committing) CommitUpload(context.Context, string, digest.Digest, int64) error {
+	c.committed()
+	return nil
+}
