@@ -27,7 +27,8 @@ bench: bin/shoal bin/fanout $(BEFORE:%=bin/releases/%/shoal) #: renew these figu
 	$(FANOUT) --nodes 8 --scenario all --baselines
 	$(FANOUT) --nodes 16 --rate 100mbit
 	$(FANOUT) --nodes 8 --plaintext
-	$(FANOUT) --nodes 8 --rate 100mbit --scenario cold,staggered
+	$(FANOUT) --nodes 8 --rate 100mbit --scenario cold,staggered,two-models,slow-node,lost-node
+	$(FANOUT) --nodes 16 --rate 40mbit --size 48MiB
 	$(FANOUT) --nodes 60 --rate 20mbit --size 64MiB --runs 1 --scenario staggered
 	$(MAKE) --no-print-directory bench-page
 
@@ -37,6 +38,7 @@ bench-all: bench bin/sim #: renew all raw results of that page
 	$(MAKE) --no-print-directory bench-fast ARGS="--out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-fast SIZE=512MiB ARGS="--only disk,dirty --out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-far ARGS="--out $(RESULTS)/far.jsonl"
+	bin/far --only mirror,pull,push --round-trip 30ms --loss 1 --out $(RESULTS)/far.jsonl
 	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
 	$(MAKE) --no-print-directory bench-dashboard | grep '^Benchmark.*ns/op' >$(RESULTS)/dashboard.txt
 	$(MAKE) --no-print-directory bench-scale | grep '^\[' >$(RESULTS)/scale.json

@@ -46,6 +46,10 @@ var rows = []row{
 		own: []way{{"shoal", (*site).copyImage}}, rivals: copiers,
 	},
 	{
+		name: "small", what: "shoal push of 16 small files from a far model hub", files: 16, mib: 96, fromModelHub: true,
+		own: []way{{"shoal", (*site).push}}, rivals: downloaders,
+	},
+	{
 		name: "mirror", what: "a node gets one file from far through an empty mirror", files: 1, mib: 96, source: far,
 		own: []way{{"shoal", (*site).deliver}}, rivals: downloaders,
 	},
