@@ -2,20 +2,26 @@ package readahead
 
 import "time"
 
-// downloads is the policy for reading from a registry or a source. It doubles or halves the streams. While that pays,
-// the next trial follows at once: it gets from 1 to 64 streams in two seconds.
-type downloads struct{}
+// downloads is the policy for reading from a registry or a source. It multiplies or halves the streams. While that pays,
+// the next trial follows at once: it gets from 1 to 64 streams within two seconds.
+type downloads struct {
+	grow func(streams int) int // see steps
+}
 
 // NewTuner returns a Tuner for downloads, which begins with the least streams.
-func NewTuner(limits Limits) *Tuner { return newTuner(limits, downloads{}) }
+func NewTuner(limits Limits) *Tuner { return newTuner(limits, downloads{growDownloads}) }
 
 func (downloads) window(*Tuner) window { return usualWindow() }
 func (downloads) reset(resetCause)     {}
 
+// growDownloads takes four times as many streams while they are few. On a link that loses packets, the rates of single
+// connections differ so much that twice as many may show no gain.
+func growDownloads(streams int) int { return max(2*streams, min(4*streams, FarStreams)) }
+
 // steps allows fewer streams from a far server only for a reason, because they need seconds to end.
-func (downloads) steps(t *Tuner, rate float64) steps {
+func (d downloads) steps(t *Tuner, rate float64) steps {
 	return steps{
-		grow:        func(streams int) int { return 2 * streams },
+		grow:        d.grow,
 		mayTryFewer: !t.Distance.IsFar() || t.doubtsStreams(rate),
 	}
 }

@@ -23,7 +23,7 @@ type PullTuner struct{ *Tuner }
 
 // NewPullTuner returns a PullTuner, which begins with the least streams.
 func NewPullTuner(limits Limits) PullTuner {
-	t := newTuner(limits, pulls{})
+	t := newTuner(limits, pulls{downloads{func(streams int) int { return 2 * streams }}}) // the opening has tried many
 	t.trials.isOpening = true
 	return PullTuner{t}
 }

@@ -133,7 +133,7 @@ func TestTuner(t *testing.T) {
 	t.Run("a trial that did not end", func(t *testing.T) {
 		p := simulateUpstream(4)
 		p.run(3*minWindow, 100*mb, 1000*mb)
-		if p.PerBlob() != 2 {
+		if p.PerBlob() != 4 {
 			t.Fatalf("no trial: %d streams", p.PerBlob())
 		}
 		p.stop()
