@@ -13,8 +13,8 @@ import (
 	"path"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/internal/disk/hugepage"
+	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/internal/tarscan"
 )

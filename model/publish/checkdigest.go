@@ -14,7 +14,7 @@ func CheckDigest(ctx context.Context, cfg PackConfig) (err error) {
 	if err := cfg.Expect.Validate(); err != nil {
 		return err
 	}
-	p := &packer{source: cfg.Source, inRepository: &repositoryLayers{}}
+	p := &packer{source: cfg.Source, uploads: cfg.Uploads.orOwn(), inRepository: &repositoryLayers{}}
 	p.layers, p.groups, err = cfg.Rules.PlanLayers(cfg.Files)
 	if err != nil {
 		return err

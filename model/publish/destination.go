@@ -26,7 +26,6 @@ import (
 type destination struct {
 	Registry
 	uploader *upload.Uploader
-	uploads  *Uploads
 	log      *slog.Logger
 	warn     func(string)
 	written  atomic.Int64 // bytes of documents that were sent

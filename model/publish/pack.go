@@ -120,6 +120,7 @@ type packer struct {
 	source     Source
 	target     Registry
 	dest       *destination // writes to target
+	uploads    *Uploads
 	log        *slog.Logger
 	onProgress func(Progress)
 	state      packState
@@ -159,7 +160,7 @@ func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 	}
 	p := &packer{
 		source: cfg.Source, target: cfg.Target, log: cfg.Log, onProgress: cfg.Progress,
-		previous: cfg.Previous, lenders: cfg.Lenders, nearby: cfg.Nearby,
+		previous: cfg.Previous, lenders: cfg.Lenders, nearby: cfg.Nearby, uploads: cfg.Uploads.orOwn(),
 	}
 	if p.log == nil {
 		p.log = slog.New(slog.DiscardHandler)
@@ -168,7 +169,7 @@ func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 	if isSequential(p.source) {
 		cfg.Parallel = 1
 	}
-	p.dest.setUploads(cfg.Uploads, cfg.Parallel, cfg.InTurns)
+	p.dest.setUploads(p.uploads, cfg.Parallel, cfg.InTurns)
 	folder, err := p.dest.openState(cfg.StateDir, "pack", cfg.Tag)
 	if err != nil {
 		return nil, err

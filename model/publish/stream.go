@@ -59,7 +59,7 @@ func newLayerStream(source Source, layer model.Layer, files []model.File, shared
 func (p *packer) streamLayer(from Source, i int) *layerStream {
 	s := newLayerStream(from, p.layers[i], p.groups[i], &p.streams)
 	if _, isNearby := from.(nearbyCopy); !isNearby && !isSequential(from) {
-		s.ahead.left, s.ahead.shared = p.groups[i], &p.dest.uploads.bytesAhead
+		s.ahead.left, s.ahead.shared = p.groups[i], &p.uploads.bytesAhead
 	}
 	return s
 }

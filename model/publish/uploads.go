@@ -45,12 +45,17 @@ func NewUploads(cfg UploadConfig) *Uploads {
 // Most returns how many layers fit the budget.
 func (u *Uploads) Most() int { return u.most }
 
+// orOwn returns u, or the defaults for one transfer if u is nil.
+func (u *Uploads) orOwn() *Uploads {
+	if u == nil {
+		return NewUploads(UploadConfig{})
+	}
+	return u
+}
+
 // setUploads applies the fields of PackConfig or CopyConfig with these names.
 func (d *destination) setUploads(uploads *Uploads, parallel int, inTurns bool) {
-	if uploads == nil {
-		uploads = NewUploads(UploadConfig{})
-	}
-	d.uploads = uploads
+	uploads = uploads.orOwn()
 	d.uploader.Turns = upload.NewTurns(uploads.budget, parallel, inTurns)
 	if parallel <= 0 && uploads.most < uploads.wanted {
 		uploads.told.Do(func() {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -13,16 +14,32 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
-// TestModelsAreInHugePages compares each way into the page cache with one long write, which gets the best pages that this
-// kernel has.
+// hugeBytesOfCopy writes a file in whole huge pages, and returns how many of its bytes Linux keeps in such pages. XFS splits
+// a few pages of a file that grows, where its speculative preallocations end.
+func hugeBytesOfCopy(t *testing.T, path string, content []byte, grows bool) int64 {
+	t.Helper()
+	f, err := os.Create(path)
+	must(t, err)
+	defer f.Close()
+	if !grows {
+		must(t, f.Truncate(int64(len(content))))
+	}
+	for page := range slices.Chunk(content, hugepage.Size) {
+		_, err := f.Write(page)
+		must(t, err)
+	}
+	huge, err := disktest.HugeBytes(path)
+	must(t, err)
+	return huge
+}
+
+// TestModelsAreInHugePages compares each way into the page cache with the best pages that this kernel gives a plain copy.
 func TestModelsAreInHugePages(t *testing.T) {
 	onEachFileSystem(t, func(t *testing.T, kind disktest.FileSystem) {
 		r := newRegion(t, kind)
 		weights := newWeights(4, 20*hugepage.Size+4096)
 		m := r.push("large", map[string][]byte{"weights.bin": weights})
-		must(t, writeAndSync(r.node.disk.Path("plain"), weights))
-		want, err := disktest.HugeBytes(r.node.disk.Path("plain"))
-		must(t, err)
+		want := hugeBytesOfCopy(t, r.node.disk.Path("plain"), weights, false)
 		check := func(how, dir string) {
 			t.Helper()
 			if got, err := disktest.HugeBytes(filepath.Join(dir, "weights.bin")); err != nil || got < want {
@@ -44,6 +61,7 @@ func TestModelsAreInHugePages(t *testing.T) {
 		check("preloaded", dir)
 		must(t, m.compare(dir))
 
+		want = hugeBytesOfCopy(t, r.node.disk.Path("grown"), weights, true)
 		must(t, r.Run(wait.Context(t), "pull", m.reference, r.node.disk.Path("pulled")))
 		check("pulled", r.node.disk.Path("pulled"))
 	})

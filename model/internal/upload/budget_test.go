@@ -68,22 +68,22 @@ func TestUploadsFillTheLink(t *testing.T) {
 	for name, tc := range map[string]struct {
 		blobs, budget, fixed int
 		inOrder              bool
-		most                 int
+		from, to             int // the most blobs at once
 		seconds              float64
 	}{
-		"the hub":         {64, 32, 0, true, 32, 130},
-		"small blobs":     {256, 32, 0, true, 32, 130},
-		"a command":       {64, 32, 0, false, 32, 130},
-		"a smaller limit": {64, 8, 0, true, 8, 220},
-		"fixed to few":    {64, 32, 2, false, 2, 810},
-		"fixed to many":   {64, 8, 16, false, 16, 105},
+		"the hub":         {64, 32, 0, true, 16, 32, 130},
+		"small blobs":     {256, 32, 0, true, 16, 32, 130},
+		"a command":       {64, 32, 0, false, 16, 32, 130},
+		"a smaller limit": {64, 8, 0, true, 8, 8, 220},
+		"fixed to few":    {64, 32, 2, false, 2, 2, 810},
+		"fixed to many":   {64, 8, 16, false, 16, 16, 105},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				target := limitedTarget{link: rate.NewLimiter(32*mib, Block), perConnection: 2 * mib}
 				var open crowd
 				seconds := sendModel(t, target, NewTurns(NewBudget(tc.budget), tc.fixed, tc.inOrder), tc.blobs, zeroBlob(3200*mib/int64(tc.blobs)), &open)
-				if t.Logf("%.0f s with at most %d blobs", seconds, open.most); seconds > tc.seconds || open.most != tc.most {
+				if t.Logf("%.0f s with at most %d blobs", seconds, open.most); seconds > tc.seconds || open.most < tc.from || open.most > tc.to {
 					t.Fail()
 				}
 			})

@@ -30,6 +30,7 @@ var notFollowed = map[string]string{
 	"[] (with --set-json)":            "it is a part of other remedies",
 	"set the Helm value %s=%dm":       "TestRemediesForRequests follows it for each value, so its words differ",
 	"a folder on a local NVMe disk":   "it needs disks of known speeds; TestRemedies in test/e2e moves peer.dir for room",
+	"put peer.dir on XFS":             "it needs a kernel of its own; TestModelsAreInHugePages in test/disks checks both file systems",
 	"spec.targets.clusters.volume to": "it is a field of a model, which TestRemediesForFluid changes",
 }
 
