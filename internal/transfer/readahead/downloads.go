@@ -28,6 +28,9 @@ func (d downloads) steps(t *Tuner, rate float64) steps {
 
 func (d downloads) observe(t *Tuner, s sample, now time.Time) {
 	if !s.isSettled {
+		if t.meter.running <= t.streams() { // a long range of a remaining stream must not delay the next trial
+			t.meter.ending, t.meter.unsettled = 0, false
+		}
 		return
 	}
 	if !t.trials.isRunning() {

@@ -180,9 +180,6 @@ func (t *Tuner) restart(now time.Time) {
 func (t *Tuner) CountBytes(n int64, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.meter.running <= t.streams() { // a long range of a remaining stream must not delay the next trial
-		t.meter.ending = 0
-	}
 	s, ok := t.meter.countBytes(n, t.policy.window(t), t.Distance.Time(), now)
 	if !ok {
 		return
