@@ -7,51 +7,56 @@ import (
 
 var buffers = sync.Pool{New: func() any { return new([Size]byte) }}
 
-// Writer writes a file in order, one whole huge page at a time. It holds up to Size bytes until Flush is called.
+// Writer writes a file in order, one whole huge page at a time. It writes each page in the background while it collects the
+// next. Otherwise a caller that also hashes would stand still for every fourth write. The caller has to call Flush, also
+// after an error.
 type Writer struct {
 	to   io.Writer
-	off  int64       // of the first byte that is not written yet
+	off  int64       // of the next byte
 	buf  *[Size]byte // nil while held is 0
 	held int
+
+	writing sync.WaitGroup
+	err     error // the first one; valid after writing has ended
 }
 
 // NewWriter returns a Writer for a file whose next byte is at off.
 func NewWriter(file io.Writer, off int64) *Writer { return &Writer{to: file, off: off} }
 
-// Write implements io.Writer.
+// Write implements io.Writer. Its error is that of an earlier page.
 func (w *Writer) Write(p []byte) (written int, err error) {
-	for written < len(p) && err == nil {
-		room := Size - int(w.off%Size) - w.held
-		part := p[written:min(len(p), written+room)]
-		written += len(part)
-		if w.held == 0 && len(part) == room {
-			err = w.write(part)
-			continue
-		}
+	for written < len(p) {
 		if w.buf == nil {
 			w.buf = buffers.Get().(*[Size]byte)
 		}
-		w.held += copy(w.buf[w.held:], part)
-		if len(part) == room {
-			err = w.Flush()
+		room := Size - int(w.off%Size)
+		n := copy(w.buf[w.held:w.held+room], p[written:])
+		written, w.held, w.off = written+n, w.held+n, w.off+int64(n)
+		if n < room {
+			break
 		}
+		if w.writing.Wait(); w.err != nil {
+			return written, w.err
+		}
+		w.writing.Go(w.takePage())
 	}
-	return written, err
+	return written, nil
 }
 
-// Flush writes the bytes that the Writer holds.
+// Flush returns when all bytes are written.
 func (w *Writer) Flush() error {
-	if w.buf == nil {
-		return nil
+	if w.writing.Wait(); w.err == nil && w.buf != nil {
+		w.takePage()()
 	}
-	err := w.write(w.buf[:w.held])
-	buffers.Put(w.buf)
-	w.buf, w.held = nil, 0
-	return err
+	return w.err
 }
 
-func (w *Writer) write(p []byte) error {
-	n, err := w.to.Write(p)
-	w.off += int64(n)
-	return err
+// takePage returns a function that writes the bytes that are held now.
+func (w *Writer) takePage() func() {
+	buf, n := w.buf, w.held
+	w.buf, w.held = nil, 0
+	return func() {
+		defer buffers.Put(buf)
+		_, w.err = w.to.Write(buf[:n])
+	}
 }
