@@ -87,7 +87,7 @@ func (a *filesAhead) close() {
 	}
 	for _, f := range a.opened {
 		<-f.begun
-		f.Close()
+		_ = f.Close() // nothing of it was used
 		a.count(-f.file.Size)
 	}
 	a.opened = nil
