@@ -10,8 +10,8 @@ import (
 	"github.com/shoal-project/shoal/model"
 )
 
-// copyEnd writes the manifests and tags of a Copy. Each step costs a round trip, so it has as few as the order of the
-// writes allows: the image appears only after its blobs were checked, and its tag after its signatures.
+// copyEnd writes the manifests and tags of a Copy. Each step costs a round trip, so steps overlap where they can. The
+// image appears only after its blobs were checked. Its tag is written only after its signatures.
 type copyEnd struct {
 	*copier
 	cfg   CopyConfig
