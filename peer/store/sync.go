@@ -47,16 +47,15 @@ func (b *Blob) syncBehind(ctx context.Context, pace func(int64)) error {
 	var started []int
 	step := &b.store.syncer.step
 	for more, began := true, time.Now(); more; {
-		size := step.size()
+		size, stepBegan := step.size(), time.Now()
 		next, bytes := b.takeUnwritten(size)
 		pace(bytes)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		writing := time.Now()
 		more = b.writePieces(next, started) && bytes >= size
 		if len(started) > 0 { // otherwise nothing was awaited
-			step.note(bytes, time.Since(writing))
+			step.note(bytes, time.Since(stepBegan))
 		}
 		if started = next; time.Since(began) > yieldFor && !b.Complete() {
 			break // the link is faster than the disk: save the progress

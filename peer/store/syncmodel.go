@@ -112,12 +112,11 @@ func (s *Store) syncUnpacked(ctx context.Context, r modelRecord, pace func(int64
 		entries++
 		step := &s.syncer.step
 		for off := int64(0); off+step.size() <= size && err == nil && ctx.Err() == nil; {
-			n := step.size()
+			n, stepBegan := step.size(), time.Now()
 			pace(n)
-			writing := time.Now()
 			if err = disk.StartWriting(f, off, n); err == nil && off > 0 {
 				err = disk.AwaitWriting(f, max(0, off-mostStep), min(off, mostStep))
-				step.note(n, time.Since(writing))
+				step.note(n, time.Since(stepBegan))
 			}
 			off += n
 		}

@@ -17,6 +17,8 @@ func (s *writeStep) size() int64 { return max(s.bytes, leastStep) }
 
 // note records that the disk took some time for a step of n bytes. The step at most doubles, because a cloud volume allows
 // short bursts, but it shrinks at once.
+//
+// took has to include the pause for Pods. The disk finishes the earlier step during that pause, and would seem to be fast.
 func (s *writeStep) note(n int64, took time.Duration) {
 	if n < s.size()/2 && took < stepTime {
 		return // there was too little to write
