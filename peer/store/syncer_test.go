@@ -12,11 +12,13 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/peer/store/storetest"
 )
 
 // These tests replace fsync. make test-disks does the same with real file systems on failing devices.
@@ -282,6 +284,36 @@ func TestWritingIsPaced(t *testing.T) {
 	wait.For(t, "the sync", func() bool { return s.UnsyncedBytes() == 0 })
 	if got := pacer.bytes.Load(); got != b.PieceLength() {
 		t.Errorf("the pacer was asked for %d bytes, want %d", got, b.PieceLength())
+	}
+}
+
+// ratePacer lets a number of bytes pass in each second, and notes the longest step.
+type ratePacer struct {
+	rate    int64
+	longest atomic.Int64
+}
+
+func (p *ratePacer) WaitBackground(_ context.Context, n int) error {
+	p.longest.Store(max(p.longest.Load(), int64(n)))
+	time.Sleep(time.Second * time.Duration(n) / time.Duration(p.rate))
+	return nil
+}
+
+// In virtual time the disk takes no time at all, so only the pauses for Pods can keep the steps short.
+func TestPausesKeepTheStepsShort(t *testing.T) {
+	l := storetest.NewLayer(t, 1, map[string]int64{"model.safetensors": 24 << 20})
+	for rate, wantLonger := range map[int64]bool{50 << 20: false, 5 << 30: true} {
+		synctest.Test(t, func(t *testing.T) {
+			pacer := &ratePacer{rate: rate}
+			s := open(t, store.Config{Pacer: pacer, DigestsOnDemand: true})
+			b := create(t, s, spec(l))
+			put(t, b, l)
+			closeBlob(t, b)
+			wait.For(t, "the sync", func() bool { return s.UnsyncedBytes() == 0 })
+			if got := pacer.longest.Load(); (got > 5<<20) != wantLonger {
+				t.Errorf("at %d bytes per second, the longest step has %d bytes", rate, got)
+			}
+		})
 	}
 }
 

@@ -7,9 +7,13 @@ import (
 	"slices"
 	"testing"
 
+	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sys/unix"
+	"oras.land/oras-go/v2"
+	"oras.land/oras-go/v2/registry/remote"
 
 	"github.com/shoal-project/shoal/internal/disk/hugepage"
+	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/testkit/disktest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
@@ -33,6 +37,21 @@ func hugeBytesOfCopy(t *testing.T, path string, content []byte, grows bool) int6
 	return huge
 }
 
+// pushAsDraft pushes the manifest that a draft of one file has. A node stores its layer as a raw blob.
+func (r *region) pushAsDraft(name string, content []byte) image {
+	r.t.Helper()
+	ctx, m := wait.Context(r.t), image{reference: r.registry.Addr().String() + "/model:raw", files: map[string][]byte{name: content}}
+	repo, err := remote.NewRepository(m.reference)
+	must(r.t, err)
+	repo.PlainHTTP = true
+	_, configErr := oras.PushBytes(ctx, repo, ocispec.MediaTypeEmptyJSON, ocispec.DescriptorEmptyJSON.Data)
+	layer, layerErr := oras.PushBytes(ctx, repo, "", content)
+	manifest := draft.Manifest([]draft.File{{Path: name, Size: layer.Size, SHA256: layer.Digest}})
+	_, err = oras.TagBytes(ctx, repo, ocispec.MediaTypeImageManifest, manifest, "raw")
+	must(r.t, errors.Join(configErr, layerErr, err))
+	return m
+}
+
 // TestModelsAreInHugePages compares each way into the page cache with the best pages that this kernel gives a plain copy.
 func TestModelsAreInHugePages(t *testing.T) {
 	onEachFileSystem(t, func(t *testing.T, kind disktest.FileSystem) {
@@ -52,6 +71,8 @@ func TestModelsAreInHugePages(t *testing.T) {
 		if status, err := r.node.Status(t.Context()); err != nil || status.Disk.SmallPages != (want == 0) {
 			t.Errorf("the node reports %+v, and a plain file has %d bytes in huge pages: %v", status.Disk, want, err)
 		}
+
+		check("from raw layers", r.mount(r.node, r.pushAsDraft("weights.bin", newWeights(5, len(weights)))))
 
 		r.awaitSynced(r.node)
 		f, err := os.Open(filepath.Join(dir, "weights.bin"))
