@@ -109,7 +109,7 @@ func TestFarStreamsEnd(t *testing.T) {
 // The link was busy with something else until the first trial, which seems to pay.
 func TestUploadTunerTakesBackAFalseGain(t *testing.T) {
 	p := simulateUpstream(32)
-	p.Tuner = NewUploadTuner(Limits{Least: 1, Most: 32, Total: 32}, 0).Tuner
+	p.Tuner = NewUploadTuner(Limits{Least: 1, Most: 32, Total: 32}, 0, 0).Tuner
 	p.run(5*time.Second, 1e9, 5e6)
 	if p.run(4*time.Second, 1e9, 10e6); p.PerBlob() == 1 {
 		t.Fatal("the trial has not paid")

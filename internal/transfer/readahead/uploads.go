@@ -11,16 +11,29 @@ const (
 	// gainInFull is the part of the possible gain after which the next trial follows at once. With less, either the
 	// link is full or the new streams are still gathering speed.
 	gainInFull = 0.7
-	// fading is how much of the best rate is still expected after a further window.
-	fading = 0.99
+	// meanTime is over how long the rate before a trial is averaged, at most.
+	meanTime = 30 * time.Second
 )
 
 // uploads is the policy for streams that need many round trips to begin, and seconds to end. A trial with fewer costs
 // much, so it needs a reason.
 type uploads struct {
-	streamBytes int64   // see window
-	bestRate    float64 // the best recent rate with these streams
-	seemsFull   bool    // the last trial has not paid
+	streamBytes  int64    // see window
+	requestBytes int64    // the least that a stream sends before it can pause
+	mean         meanRate // with these streams
+	seemsFull    bool     // the last trial has not paid
+}
+
+// meanRate is what a trial has to beat. One window says little: the rate dips when blobs end together, and a registry's
+// socket takes the first megabytes of each request at once. No trial could beat such a burst.
+type meanRate struct {
+	rate float64 // bytes per second
+	over time.Duration
+}
+
+func (m *meanRate) add(s sample) {
+	m.over = max(min(m.over+s.took, meanTime), s.took)
+	m.rate += (s.rate - m.rate) * s.took.Seconds() / m.over.Seconds()
 }
 
 func (u *uploads) window(*Tuner) window {
@@ -28,7 +41,7 @@ func (u *uploads) window(*Tuner) window {
 }
 
 func (u *uploads) reset(why resetCause) {
-	u.bestRate = 0
+	u.mean = meanRate{}
 	if why == afterIdle {
 		u.seemsFull = false
 	}
@@ -49,34 +62,49 @@ func (u *uploads) observe(t *Tuner, s sample, now time.Time) {
 			t.trials.next = t.trials.next.Add(s.took) // the pause begins when the trial's streams have ended
 		}
 	case t.trials.isRunning():
-		u.judge(t, s.rate, now)
+		if u.mean.add(s); !u.isUndecided(t) {
+			u.judge(t, u.mean.rate, now)
+		}
 	default:
-		u.bestRate = max(s.rate, fading*u.bestRate) // the rate dips when blobs end together
-		if t.trials.isDue(now) {
-			t.startTrial(u.bestRate, u.steps(t, u.bestRate))
+		if u.mean.add(s); t.trials.isDue(now) {
+			t.startTrial(u.mean.rate, u.steps(t, u.mean.rate))
+			u.forgetOnTrial(t)
 		}
 	}
+}
+
+func (u *uploads) forgetOnTrial(t *Tuner) {
 	if t.trials.isRunning() {
-		u.bestRate = 0
+		u.mean = meanRate{}
 	}
+}
+
+// isUndecided reports whether a trial speaks for the lower of its two numbers, but is too short to show that. After each burst,
+// a stream is silent until the registry has worked off its socket. Only the time of a whole request covers both.
+func (u *uploads) isUndecided(t *Tuner) bool {
+	sent := u.mean.rate * u.mean.over.Seconds()
+	isShort := sent < float64(int64(t.count)*u.requestBytes) && u.mean.over < meanTime
+	return isShort && trialPays(t.trials.rateBefore, u.mean.rate, t.added()) == (t.added() < 0)
 }
 
 func (u *uploads) judge(t *Tuner, rate float64, now time.Time) {
 	rateBefore, added := t.trials.rateBefore, t.added()
 	if u.seemsFull = !trialPays(rateBefore, rate, added); u.seemsFull {
 		t.rejectTrial(t.trials.before, now)
+		u.mean = meanRate{}
 		return
 	}
 	t.acceptTrial(now)
 	if step := min(added, 1); step >= 0 {
-		// The next trial has to beat what these streams may still reach.
-		u.bestRate = max(rate, (1+step)*rateBefore)
+		// The next trial has to beat what these streams can reach. They may still be gathering speed, or be in a burst.
+		u.mean = meanRate{(1 + step) * rateBefore, uploadPatience}
 		if rate < (1+gainInFull*step)*rateBefore {
 			return
 		}
-		rate = u.bestRate
+		rate = u.mean.rate
 	}
 	t.tryFurther(rate, u.steps(t, rate))
+	u.forgetOnTrial(t)
 }
 
 // UploadTuner is a Tuner whose streams are whole uploads.
@@ -85,9 +113,10 @@ type UploadTuner struct {
 	uploads *uploads
 }
 
-// NewUploadTuner returns an UploadTuner. streamBytes is how much each upload has to move before a rate counts.
-func NewUploadTuner(limits Limits, streamBytes int64) UploadTuner {
-	u := &uploads{streamBytes: streamBytes}
+// NewUploadTuner returns an UploadTuner. streamBytes is how much each upload has to move before a rate counts, and
+// requestBytes the length of its shortest request.
+func NewUploadTuner(limits Limits, streamBytes, requestBytes int64) UploadTuner {
+	u := &uploads{streamBytes: streamBytes, requestBytes: requestBytes}
 	t := newTuner(limits, u)
 	t.trials.patience = uploadPatience
 	return UploadTuner{t, u}
@@ -105,7 +134,7 @@ func (t UploadTuner) ForgetRates(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.meter.beginWindow(now)
-	t.uploads.bestRate, t.trials.rateOfFewer = 0, 0
+	t.uploads.mean, t.trials.rateOfFewer = meanRate{}, 0
 }
 
 // IsOnTrial reports whether a stream runs only for a trial. The first one has the number 0.

@@ -52,7 +52,7 @@ func NewTurns(budget *Budget, fixed int, inOrder bool) *Turns {
 		}
 	}
 	limits.Most, limits.Total = budget.most, budget.most
-	t.tuner, t.share = readahead.NewUploadTuner(limits, 3*Block), share{budget: budget, ended: make(chan struct{}, 1)}
+	t.tuner, t.share = readahead.NewUploadTuner(limits, 3*Block, firstChunk), share{budget: budget, ended: make(chan struct{}, 1)}
 	return t
 }
 
