@@ -73,18 +73,21 @@ func (u *uploads) observe(t *Tuner, s sample, now time.Time) {
 	}
 }
 
+// forgetOnTrial begins a new mean if a trial has started. The limits may have allowed none.
 func (u *uploads) forgetOnTrial(t *Tuner) {
 	if t.trials.isRunning() {
 		u.mean = meanRate{}
 	}
 }
 
-// isUndecided reports whether a trial speaks for the lower of its two numbers, but is too short to show that. After each burst,
-// a stream is silent until the registry has worked off its socket. Only the time of a whole request covers both.
+// isUndecided reports whether the fewer streams would win a trial that is still too short. After each burst, a stream is
+// silent until the registry has emptied its socket. Only the time of a whole request covers burst and silence.
 func (u *uploads) isUndecided(t *Tuner) bool {
 	sent := u.mean.rate * u.mean.over.Seconds()
 	isShort := sent < float64(int64(t.count)*u.requestBytes) && u.mean.over < meanTime
-	return isShort && trialPays(t.trials.rateBefore, u.mean.rate, t.added()) == (t.added() < 0)
+	triesFewer, pays := t.added() < 0, trialPays(t.trials.rateBefore, u.mean.rate, t.added())
+	fewerWouldWin := triesFewer == pays
+	return isShort && fewerWouldWin
 }
 
 func (u *uploads) judge(t *Tuner, rate float64, now time.Time) {
