@@ -33,16 +33,17 @@ func (d downloads) observe(t *Tuner, s sample, now time.Time) {
 		}
 		return
 	}
-	if !t.trials.isRunning() {
+	rate := t.meter.mean.rate
+	switch {
+	case !t.trials.isRunning():
 		if t.trials.isDue(now) {
-			t.startTrial(s.rate, d.steps(t, s.rate))
+			t.startTrial(rate, d.steps(t, rate))
 		}
-		return
-	}
-	if !trialPays(t.trials.rateBefore, s.rate, t.added()) {
+	case t.isUndecided(): // the trial goes on
+	case trialPays(t.trials.rateBefore, rate, t.added()):
+		t.acceptTrial(now)
+		t.tryFurther(rate, d.steps(t, rate))
+	default:
 		t.rejectTrial(t.trials.before, now)
-		return
 	}
-	t.acceptTrial(now)
-	t.tryFurther(s.rate, d.steps(t, s.rate))
 }

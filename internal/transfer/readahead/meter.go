@@ -10,6 +10,8 @@ const (
 	maxFarWindow = 10 * time.Second
 	// maxGrainyWindow ends the wait for window.streamBytes.
 	maxGrainyWindow = 3 * time.Second
+	// meanTime is over how long a meanRate is averaged, at most.
+	meanTime = 30 * time.Second
 	// idleAfter is after how long without a range the measurement starts again.
 	idleAfter = 500 * time.Millisecond
 )
@@ -32,11 +34,24 @@ type sample struct {
 	isSettled bool
 }
 
+// meanRate is the rate of several samples. One says little: the rate dips when blobs end together, and a socket passes
+// on bytes in bursts. No trial could beat a burst, and any trial would beat a dip.
+type meanRate struct {
+	rate float64 // bytes per second
+	over time.Duration
+}
+
+func (m *meanRate) add(s sample) {
+	m.over = max(min(m.over+s.took, meanTime), s.took)
+	m.rate += (s.rate - m.rate) * s.took.Seconds() / m.over.Seconds()
+}
+
 // meter measures the rate of all streams of a Tuner, one window after the other. It decides nothing.
 type meter struct {
 	running   int       // ranges
 	idle      time.Time // when running last became 0
 	roundTrip time.Duration
+	mean      meanRate // of the settled samples since the streams have changed
 
 	start     time.Time // of the window
 	bytes     int64     // in the window
@@ -73,7 +88,7 @@ func (m *meter) beginWindow(now time.Time) { m.start, m.bytes = now, 0 }
 
 // noteChange records that the number of streams has changed.
 func (m *meter) noteChange(toFewer bool) {
-	m.unsettled, m.ending = true, 0
+	m.unsettled, m.ending, m.mean = true, 0, meanRate{}
 	if toFewer {
 		m.ending = m.running
 	}
@@ -90,6 +105,9 @@ func (m *meter) countBytes(n int64, w window, distance time.Duration, now time.T
 		return sample{}, false
 	}
 	s := sample{rate: float64(m.bytes) / took.Seconds(), took: took, isSettled: !m.unsettled}
+	if s.isSettled {
+		m.mean.add(s)
+	}
 	m.beginWindow(now)
 	m.unsettled = m.ending > 0
 	return s, true

@@ -23,18 +23,19 @@ func (n nodes) observe(t *Tuner, s sample, now time.Time) {
 	allowed := steps{grow: func(streams int) int { return 4 * streams }, mayTryFewer: true}
 	switch {
 	case t.trials.isRunning():
-		n.judge(t, s.rate, allowed, now)
+		if !t.isUndecided() {
+			n.judge(t, t.meter.mean.rate, allowed, now)
+		}
 	case t.trials.isDue(now):
-		t.startTrial(s.rate, allowed)
+		t.startTrial(t.meter.mean.rate, allowed)
 	}
 }
 
 func (nodes) judge(t *Tuner, rate float64, allowed steps, now time.Time) {
-	isFirstStep := t.perBlob(t.trials.before) == t.limits.Least
 	switch {
-	case isFirstStep && rate < gainOfFirstStep*t.trials.rateBefore:
+	case t.isFirstStep() && rate < gainOfFirstStep*t.trials.rateBefore:
 		t.rejectTrial(1, now) // or the last blob would inherit the streams of the others
-	case isFirstStep:
+	case t.isFirstStep():
 		// Each connection is limited. The second step may gain less, which a busy machine would hide. So it needs
 		// no trial, and later trials take away what is too much.
 		t.acceptTrial(now)

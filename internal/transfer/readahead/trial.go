@@ -8,6 +8,9 @@ const (
 	gainOfMore, keepOfFewer = 1.2, 0.95
 	// firstPause is the time to the next trial after one that changed nothing. It doubles each time, up to maxPause.
 	firstPause, maxPause = 2 * time.Second, 5 * time.Minute
+	// sureTime is how long a trial of downloads lasts if its result is not clear. Single windows are often off by a
+	// fifth. Too few streams would leave the link idle, and with too many, a reader waits long for the first range.
+	sureTime = 2 * time.Second
 )
 
 // trials has the running trial of a Tuner, and the time and direction of the next one.
@@ -90,6 +93,18 @@ func (t *Tuner) doubtsStreams(rate float64) bool {
 
 // added returns by what part the running trial has raised the streams. It is negative for a trial with fewer.
 func (t *Tuner) added() float64 { return float64(t.count)/float64(t.trials.before) - 1 }
+
+// isFirstStep reports whether the running trial has begun with the least streams.
+func (t *Tuner) isFirstStep() bool { return t.perBlob(t.trials.before) == t.least() }
+
+// isUndecided reports whether a trial of downloads needs more time. Its result is clear if the rate has followed the
+// streams by a third. The first step is decided at once: it gains much or nothing, and a short download would
+// spend all its time in it.
+func (t *Tuner) isUndecided() bool {
+	gained := t.meter.mean.rate/t.trials.rateBefore - 1
+	isClear := gained/t.added() >= 1.0/3
+	return !isClear && !t.isFirstStep() && t.meter.mean.over < sureTime
+}
 
 // rejectTrial ends the running trial, and returns to count streams. The next trial goes the other way.
 func (t *Tuner) rejectTrial(count int, now time.Time) {

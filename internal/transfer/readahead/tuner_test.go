@@ -12,6 +12,9 @@ type simulatedUpstream struct {
 	*Tuner
 	now       time.Time
 	noise     *rand.Rand
+	swing     float64       // by what part the rate is off at most, for 160 ms at a time
+	bytes     float64       // in all
+	streaming time.Duration // the sum of all streams' times
 	parallel  time.Duration // how long there was more than one stream
 	rangeTime time.Duration
 	open      []time.Time // when the range of each stream ends
@@ -29,14 +32,17 @@ func (p *simulatedUpstream) run(d time.Duration, each, all float64) {
 		p.CountRunning(1, p.now)
 		p.open = append(p.open, p.now.Add(p.rangeTime))
 	}
+	off := 0.0
 	for end := p.now.Add(d); p.now.Before(end); {
-		p.now = p.now.Add(step)
+		if p.now = p.now.Add(step); p.swing > 0 && p.now.UnixMilli()%160 == 0 {
+			off = p.swing * (2*p.noise.Float64() - 1)
+		}
 		for i := 0; i < len(p.open); i++ {
 			if p.now.Before(p.open[i]) {
 				continue
 			}
 			p.CountRunning(-1, p.now)
-			if len(p.open) > p.PerBlob() {
+			if len(p.open) > p.streams() {
 				p.open = slices.Delete(p.open, i, i+1)
 				i--
 				continue
@@ -44,14 +50,16 @@ func (p *simulatedUpstream) run(d time.Duration, each, all float64) {
 			p.CountRunning(1, p.now)
 			p.open[i] = p.now.Add(p.rangeTime)
 		}
-		for len(p.open) < p.PerBlob() {
+		for len(p.open) < p.streams() {
 			p.CountRunning(1, p.now)
 			p.open = append(p.open, p.now.Add(p.rangeTime))
 		}
 		if len(p.open) > 1 {
 			p.parallel += step
 		}
-		rate := min(float64(len(p.open))*each, all) * (0.9 + 0.2*p.noise.Float64())
+		rate := min(float64(len(p.open))*each, all) * (0.9 + 0.2*p.noise.Float64()) * (1 + off)
+		p.bytes += rate * step.Seconds()
+		p.streaming += time.Duration(len(p.open)) * step
 		p.CountBytes(int64(rate*step.Seconds()), p.now)
 	}
 }
@@ -143,6 +151,23 @@ func TestTuner(t *testing.T) {
 			t.Errorf("%d streams", p.PerBlob())
 		}
 	})
+}
+
+// The link carries 15 connections. Three blobs with four each are a fifth too slow, which single windows do not show.
+func TestUnevenRatesKeepTheLinkFull(t *testing.T) {
+	const each, link, seconds = 5e5, 7.6e6, 300
+	for name, start := range map[string]func(Limits) *Tuner{"a mirror": NewTuner, "a node": NewNodeTuner} {
+		for seed := range uint64(50) {
+			p := simulateUpstream(64)
+			p.Tuner, p.noise, p.swing = start(p.limits), rand.New(rand.NewPCG(seed, 2)), 0.3
+			p.CountBlobs(3)
+			p.run(seconds*time.Second, each, link)
+			share, streams := p.bytes/(link*seconds), p.streaming.Seconds()/seconds
+			if share < 0.95 || streams > 36 {
+				t.Errorf("%s with seed %d has used %.0f %% of the link, with %.0f streams", name, seed, 100*share, streams)
+			}
+		}
+	}
 }
 
 func TestTrialPays(t *testing.T) {

@@ -11,29 +11,14 @@ const (
 	// gainInFull is the part of the possible gain after which the next trial follows at once. With less, either the
 	// link is full or the new streams are still gathering speed.
 	gainInFull = 0.7
-	// meanTime is over how long the rate before a trial is averaged, at most.
-	meanTime = 30 * time.Second
 )
 
 // uploads is the policy for streams that need many round trips to begin, and seconds to end. A trial with fewer costs
 // much, so it needs a reason.
 type uploads struct {
-	streamBytes  int64    // see window
-	requestBytes int64    // the least that a stream sends before it can pause
-	mean         meanRate // with these streams
-	seemsFull    bool     // the last trial has not paid
-}
-
-// meanRate is what a trial has to beat. One window says little: the rate dips when blobs end together, and a registry's
-// socket takes the first megabytes of each request at once. No trial could beat such a burst.
-type meanRate struct {
-	rate float64 // bytes per second
-	over time.Duration
-}
-
-func (m *meanRate) add(s sample) {
-	m.over = max(min(m.over+s.took, meanTime), s.took)
-	m.rate += (s.rate - m.rate) * s.took.Seconds() / m.over.Seconds()
+	streamBytes  int64 // see window
+	requestBytes int64 // the least that a stream sends before it can pause
+	seemsFull    bool  // the last trial has not paid
 }
 
 func (u *uploads) window(*Tuner) window {
@@ -41,7 +26,6 @@ func (u *uploads) window(*Tuner) window {
 }
 
 func (u *uploads) reset(why resetCause) {
-	u.mean = meanRate{}
 	if why == afterIdle {
 		u.seemsFull = false
 	}
@@ -62,30 +46,20 @@ func (u *uploads) observe(t *Tuner, s sample, now time.Time) {
 			t.trials.next = t.trials.next.Add(s.took) // the pause begins when the trial's streams have ended
 		}
 	case t.trials.isRunning():
-		if u.mean.add(s); !u.isUndecided(t) {
-			u.judge(t, u.mean.rate, now)
+		if !u.isUndecided(t) {
+			u.judge(t, t.meter.mean.rate, now)
 		}
-	default:
-		if u.mean.add(s); t.trials.isDue(now) {
-			t.startTrial(u.mean.rate, u.steps(t, u.mean.rate))
-			u.forgetOnTrial(t)
-		}
-	}
-}
-
-// forgetOnTrial begins a new mean if a trial has started. The limits may have allowed none.
-func (u *uploads) forgetOnTrial(t *Tuner) {
-	if t.trials.isRunning() {
-		u.mean = meanRate{}
+	case t.trials.isDue(now):
+		t.startTrial(t.meter.mean.rate, u.steps(t, t.meter.mean.rate))
 	}
 }
 
 // isUndecided reports whether the fewer streams would win a trial that is still too short. After each burst, a stream is
 // silent until the registry has emptied its socket. Only the time of a whole request covers burst and silence.
 func (u *uploads) isUndecided(t *Tuner) bool {
-	sent := u.mean.rate * u.mean.over.Seconds()
-	isShort := sent < float64(int64(t.count)*u.requestBytes) && u.mean.over < meanTime
-	triesFewer, pays := t.added() < 0, trialPays(t.trials.rateBefore, u.mean.rate, t.added())
+	mean := t.meter.mean
+	isShort := mean.rate*mean.over.Seconds() < float64(int64(t.count)*u.requestBytes) && mean.over < meanTime
+	triesFewer, pays := t.added() < 0, trialPays(t.trials.rateBefore, mean.rate, t.added())
 	fewerWouldWin := triesFewer == pays
 	return isShort && fewerWouldWin
 }
@@ -94,35 +68,30 @@ func (u *uploads) judge(t *Tuner, rate float64, now time.Time) {
 	rateBefore, added := t.trials.rateBefore, t.added()
 	if u.seemsFull = !trialPays(rateBefore, rate, added); u.seemsFull {
 		t.rejectTrial(t.trials.before, now)
-		u.mean = meanRate{}
 		return
 	}
 	t.acceptTrial(now)
 	if step := min(added, 1); step >= 0 {
 		// The next trial has to beat what these streams can reach. They may still be gathering speed, or be in a burst.
-		u.mean = meanRate{(1 + step) * rateBefore, uploadPatience}
+		reach := (1 + step) * rateBefore
+		t.meter.mean = meanRate{reach, uploadPatience}
 		if rate < (1+gainInFull*step)*rateBefore {
 			return
 		}
-		rate = u.mean.rate
+		rate = reach
 	}
 	t.tryFurther(rate, u.steps(t, rate))
-	u.forgetOnTrial(t)
 }
 
 // UploadTuner is a Tuner whose streams are whole uploads.
-type UploadTuner struct {
-	*Tuner
-	uploads *uploads
-}
+type UploadTuner struct{ *Tuner }
 
 // NewUploadTuner returns an UploadTuner. streamBytes is how much each upload has to move before a rate counts, and
 // requestBytes the length of its shortest request.
 func NewUploadTuner(limits Limits, streamBytes, requestBytes int64) UploadTuner {
-	u := &uploads{streamBytes: streamBytes, requestBytes: requestBytes}
-	t := newTuner(limits, u)
+	t := newTuner(limits, &uploads{streamBytes: streamBytes, requestBytes: requestBytes})
 	t.trials.patience = uploadPatience
-	return UploadTuner{t, u}
+	return UploadTuner{t}
 }
 
 // Expect says how many streams need no trial, and for how many there is work.
@@ -137,7 +106,7 @@ func (t UploadTuner) ForgetRates(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.meter.beginWindow(now)
-	t.uploads.mean, t.trials.rateOfFewer = meanRate{}, 0
+	t.meter.mean, t.trials.rateOfFewer = meanRate{}, 0
 }
 
 // IsOnTrial reports whether a stream runs only for a trial. The first one has the number 0.
