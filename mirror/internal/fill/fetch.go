@@ -25,8 +25,9 @@ const (
 	// aheadRange is the shortest range in bytes of a fast stream, while no reader waits and so a gap does no harm. Each
 	// request costs the registry CPU time: distribution reads 4 MiB ahead for it.
 	aheadRange = 32 << 20
-	// probeRange is the length in bytes of the ranges of further streams, while the rate is unknown.
-	probeRange = 1 << 20
+	// probeRange is the length in bytes of the ranges of further streams, while the rate is unknown. They share
+	// the link, so a reader gets little until all of them have ended.
+	probeRange = 512 << 10
 	// maxRange limits the length of a range in bytes, because other blobs wait for its slot.
 	maxRange = 256 << 20
 	// rangeGrowth limits the length of a range to 4 times the longest range so far. The first ranges say little about
