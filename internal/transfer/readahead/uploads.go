@@ -31,9 +31,9 @@ func (u *uploads) reset(why resetCause) {
 	}
 }
 
-// growUploads returns the steps 1, 4, 8, 12, 16, 20, 25. The first gain is too large for a burst to hide it. Later steps
-// are small: uploads that a trial adds in vain cannot pause before the end of their chunks, and delay the first layers.
-func growUploads(streams int) int { return min(4*streams, streams+max(streams/4, 4)) }
+// growUploads doubles a few uploads, and adds less to many: 1, 2, 4, 8, 12, 16, 20, 25. Those that a trial adds in vain
+// cannot pause before the end of their chunks, and delay the first layers for that long.
+func growUploads(streams int) int { return streams + max(streams/4, min(streams, 4)) }
 
 func (u *uploads) steps(t *Tuner, rate float64) steps {
 	return steps{grow: growUploads, mayTryFewer: t.doubtsStreams(rate)}
@@ -73,7 +73,7 @@ func (u *uploads) judge(t *Tuner, rate float64, now time.Time) {
 	t.acceptTrial(now)
 	if step := min(added, 1); step >= 0 {
 		// The next trial has to beat what these streams can reach. They may still be gathering speed, or be in a burst.
-		reach := min(max(rate, (1+step)*rateBefore), (1+added)*rateBefore)
+		reach := (1 + step) * rateBefore
 		t.meter.mean = meanRate{reach, uploadPatience}
 		if rate < (1+gainInFull*step)*rateBefore {
 			return
