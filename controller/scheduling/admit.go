@@ -55,7 +55,9 @@ func mayPrefer(pod *corev1.Pod) bool {
 	isSoft := func(c corev1.TopologySpreadConstraint) bool {
 		return c.WhenUnsatisfiable == corev1.ScheduleAnyway && isOwnSpreading(c)
 	}
-	_, inGroup := pod.Labels["kueue.x-k8s.io/pod-group-name"]
+	// A label or an annotation names the group (kubernetes-sigs/kueue, pkg/controller/jobs/pod/pod_controller.go).
+	const group = "kueue.x-k8s.io/pod-group-name"
+	inGroup := metav1.HasLabel(pod.ObjectMeta, group) || metav1.HasAnnotation(pod.ObjectMeta, group)
 	_, hasRole := pod.Annotations["kueue.x-k8s.io/role-hash"]
 	if inGroup && !hasRole || slices.ContainsFunc(pod.Spec.TopologySpreadConstraints, isSoft) {
 		return false

@@ -43,7 +43,8 @@ spec:
   # Kueue tells the roles in a group of Pods apart by their affinities, unless the Pods have their role already.
   - name: no-role-to-be-found
     expression: >-
-      !("kueue.x-k8s.io/pod-group-name" in object.metadata.?labels.orValue({})) ||
+      !("kueue.x-k8s.io/pod-group-name" in object.metadata.?labels.orValue({})) &&
+      !("kueue.x-k8s.io/pod-group-name" in object.metadata.?annotations.orValue({})) ||
       "kueue.x-k8s.io/role-hash" in object.metadata.?annotations.orValue({})
   variables:
   # The weights of the Pod's own preferences. If the Pod has several models, it may have Shoal's preferences for another one already.
