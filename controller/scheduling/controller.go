@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/events"
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/builder"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -22,6 +23,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/controller/internal/devices"
 	"github.com/shoal-project/shoal/controller/internal/podview"
 	tracker "github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -61,6 +63,8 @@ type Controller struct {
 	early        podview.Lister // the Pods with earlyLabel
 	starting     podview.Lister // the steered Pods that start; nil in the strong mode
 	placeholders *placeholders  // nil without Config.PlaceholderNamespace
+	devices      *devices.Cluster
+	events       events.EventRecorder
 	region       Region
 	changes      chan event.GenericEvent // causes a reconciliation
 
@@ -126,7 +130,7 @@ func Add(mgr ctrl.Manager, region Region) (*Controller, error) { return AddWith(
 // AddWith adds a Controller to a manager, whose cache must use the options of PodCache for Pods.
 func AddWith(mgr ctrl.Manager, region Region, cfg Config) (*Controller, error) {
 	c := &Controller{
-		client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), region: region,
+		client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), events: mgr.GetEventRecorder("shoal-member"), region: region,
 		changes: make(chan event.GenericEvent, 1), holders: map[string]modelHolders{}, misses: misses{},
 	}
 	all := enqueueAll()
@@ -136,6 +140,7 @@ func AddWith(mgr ctrl.Manager, region Region, cfg Config) (*Controller, error) {
 		Watches(&shoalv1alpha1.ModelReplica{}, all, builder.WithPredicates(predicate.GenerationChangedPredicate{})).
 		Watches(&corev1.Node{}, all, builder.WithPredicates(predicate.LabelChangedPredicate{}))
 	var failed error
+	c.devices, failed = devices.NewCluster(c.client, mgr.GetRESTMapper())
 	watchPods := func(name string, matches func(*corev1.Pod) bool) *podview.View {
 		pods, err := podview.New(mgr, name, matches)
 		failed, build = errors.Join(failed, err), build.WatchesRawSource(pods.Changes(all))
@@ -153,7 +158,7 @@ func AddWith(mgr ctrl.Manager, region Region, cfg Config) (*Controller, error) {
 			return p.Namespace == namespace && p.Labels["app.kubernetes.io/component"] == "placeholder"
 		})
 		c.placeholders = &placeholders{
-			namespace: namespace, client: c.client, apiServer: c.apiServer, pods: pods, events: mgr.GetEventRecorder("shoal-member"),
+			namespace: namespace, client: c.client, apiServer: c.apiServer, pods: pods, events: c.events,
 		}
 	}
 	if failed != nil {
@@ -286,11 +291,15 @@ func (c *Controller) rankByRoom(ctx context.Context, nodes []corev1.Node) (ranke
 	}
 	if recheckAfter > 0 && time.Now().After(c.freeUntil) {
 		pods, err := listRunning(ctx, c.client)
-		if err != nil {
+		freeDevices, errDevices := c.devices.Inventory().FreeShares(ctx)
+		if err := errors.Join(err, errDevices); err != nil {
 			return ranked, 0, err
 		}
 		// 20,000 Pods are added up at most every 20 s.
 		c.free = freeResources(nodes, pods)
+		for node, share := range freeDevices {
+			c.free[node] = min(c.free[node], share)
+		}
 		c.freeUntil = time.Now().Add(min(time.Duration(len(pods))*time.Millisecond, resourceCheckInterval))
 	}
 	return rankNodes(nodes, c.free), recheckAfter, nil

@@ -1,13 +1,14 @@
 package scheduling
 
 import (
+	"context"
 	"slices"
 
 	"github.com/go-logr/logr"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/component-helpers/resource"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
+	"github.com/shoal-project/shoal/controller/internal/devices"
 	"github.com/shoal-project/shoal/controller/internal/podview"
 )
 
@@ -17,8 +18,10 @@ type amounts map[corev1.ResourceName]int64
 // requestsOf returns what a Pod takes of a node.
 func requestsOf(pod *corev1.Pod) amounts {
 	all := amounts{corev1.ResourcePods: 1000}
-	for name, quantity := range resource.PodRequests(pod, resource.PodResourcesOptions{}) {
-		all[name] = quantity.MilliValue()
+	for name, quantity := range podview.Requests(pod) {
+		if !quantity.IsZero() {
+			all[name] = quantity.MilliValue()
+		}
 	}
 	return all
 }
@@ -37,14 +40,7 @@ func usageOf(pods []corev1.Pod) usage {
 	return u
 }
 
-func (u usage) addRunning(pod *corev1.Pod) {
-	u.add(pod.Spec.NodeName, amounts{corev1.ResourcePods: 1000})
-	for _, requests := range podview.Requests(pod) {
-		for name, quantity := range requests {
-			u[pod.Spec.NodeName][name] += quantity.MilliValue()
-		}
-	}
-}
+func (u usage) addRunning(pod *corev1.Pod) { u.add(pod.Spec.NodeName, requestsOf(pod)) }
 
 func (u usage) add(node string, requests amounts) {
 	if u[node] == nil {
@@ -70,26 +66,29 @@ func (u usage) freeShare(n *corev1.Node) float64 {
 	return max(least, 0)
 }
 
-// needs is what a Pod asks of a node. It leaves out what depends on other Pods, volumes and devices of DRA: the
-// scheduler has the last word.
+// needs is what a Pod asks of a node. It leaves out what depends on other Pods and volumes: the scheduler has the
+// last word.
 type needs struct {
 	requests    amounts
 	affinity    nodeaffinity.RequiredNodeAffinity
 	tolerations []corev1.Toleration
+	devices     *devices.Request // may be nil
+	preemptible usage            // counts as free; may be nil
 }
 
 func needsOf(pod *corev1.Pod) needs {
-	return needs{requestsOf(pod), nodeaffinity.GetRequiredNodeAffinity(pod), pod.Spec.Tolerations}
+	return needs{requests: requestsOf(pod), affinity: nodeaffinity.GetRequiredNodeAffinity(pod), tolerations: pod.Spec.Tolerations}
 }
 
 // fits reports whether a node has room for a Pod, and whether its labels and taints allow it. That includes taints with
-// the effect PreferNoSchedule.
+// the effect PreferNoSchedule, but not the search for devices of DRA.
 func (u usage) fits(pod needs, n *corev1.Node) bool {
 	if n.Spec.Unschedulable || !NodeIsUp(n) {
 		return false
 	}
 	for name, amount := range pod.requests {
-		if all := n.Status.Allocatable[name]; amount > 0 && u[n.Name][name]+amount > all.MilliValue() {
+		all, taken := n.Status.Allocatable[name], u[n.Name][name]-pod.preemptible[n.Name][name]
+		if taken+amount > all.MilliValue() && !pod.devices.Provides(name, n) {
 			return false
 		}
 	}
@@ -105,7 +104,7 @@ func (u usage) fits(pod needs, n *corev1.Node) bool {
 
 // bestNode returns the node with the highest score on which a Pod fits, or nil. Among equal ones, it takes the one with
 // the most free resources. It leaves out nodes with a score below 1.
-func (u usage) bestNode(pod needs, nodes []corev1.Node, score func(*corev1.Node) int) (best *corev1.Node) {
+func (u usage) bestNode(ctx context.Context, pod needs, nodes []corev1.Node, score func(*corev1.Node) int) (best *corev1.Node) {
 	bestScore, bestFree := 1, -1.0
 	for i := range nodes {
 		n := &nodes[i]
@@ -113,7 +112,9 @@ func (u usage) bestNode(pod needs, nodes []corev1.Node, score func(*corev1.Node)
 		if points < bestScore || !u.fits(pod, n) {
 			continue
 		}
-		if free := u.freeShare(n); points > bestScore || free > bestFree || free == bestFree && n.Name < best.Name {
+		free := u.freeShare(n)
+		isBetter := points > bestScore || free > bestFree || free == bestFree && n.Name < best.Name
+		if isBetter && pod.devices.Fits(ctx, n) { // last, because it takes the longest
 			best, bestScore, bestFree = n, points, free
 		}
 	}

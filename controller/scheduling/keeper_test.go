@@ -34,7 +34,7 @@ func TestEndedKeeper(t *testing.T) {
 			api := fake.NewClientBuilder().WithObjects(keeper, template).Build()
 			recorder := events.NewFakeRecorder(1)
 			p := &placeholders{namespace: "shoal", client: api, apiServer: api, pods: api, events: recorder}
-			place := placement{pod: waitingPod(t, "server", ""), models: []string{"m"}, node: new(gpuNode("a")), keep: true}
+			place := placement{pod: waitingPod(t, "server", ""), models: []string{"m"}, choice: choice{node: new(gpuNode("a"))}, keep: true}
 
 			prospects, err := p.update(t.Context(), []placement{place}, []corev1.Pod{*keeper}, now)
 			if got := prospects["m"].Obstacle; err != nil || !strings.HasSuffix(got, c.obstacle) || c.obstacle == "" && got != "" {

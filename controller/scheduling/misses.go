@@ -66,7 +66,7 @@ func (c *Controller) findMisses(ctx context.Context, volumes *modelVolumes, node
 		if err != nil {
 			return err
 		}
-		if !hasMissed(pod, preferred, free.used) {
+		if !hasMissed(ctx, pod, preferred, free.used) {
 			lacking = nil
 		}
 		c.misses[pod.UID] = verdict{pod.Namespace + "/" + pod.Name, now, lacking}
@@ -93,10 +93,10 @@ func hasEffect(term corev1.PreferredSchedulingTerm) bool {
 }
 
 // hasMissed reports whether a node has room that the Pod prefers to its own. nodes are those that it prefers.
-func hasMissed(pod *corev1.Pod, nodes []corev1.Node, used usage) bool {
+func hasMissed(ctx context.Context, pod *corev1.Pod, nodes []corev1.Node, used usage) bool {
 	score := preferenceOf(pod)
 	own := slices.IndexFunc(nodes, func(n corev1.Node) bool { return n.Name == pod.Spec.NodeName })
-	better := used.bestNode(needsOf(pod), nodes, score)
+	better := used.bestNode(ctx, needsOf(pod), nodes, score)
 	return better != nil && (own < 0 || score(better) > score(&nodes[own]))
 }
 

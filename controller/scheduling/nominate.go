@@ -13,6 +13,7 @@ import (
 	ctrl "sigs.k8s.io/controller-runtime"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/shoal-project/shoal/controller/internal/devices"
 	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
@@ -51,8 +52,9 @@ func isShoalsGate(g corev1.PodSchedulingGate) bool { return g.Name == gate }
 
 // nominator does steps 2 and 3. It needs neither tracker nor models: each Pod lists its preferred nodes.
 type nominator struct {
-	client client.Client
-	pods   podview.Lister // those with the label gate and without a node
+	client  client.Client
+	pods    podview.Lister // those with the label gate and without a node
+	devices *devices.Cluster
 	// recent has the nodes of the Pods that were nominated, while the cache does not show that yet.
 	recent map[types.UID]string
 }
@@ -60,12 +62,13 @@ type nominator struct {
 func addNominator(mgr ctrl.Manager) error {
 	isGated := liveWith(gate, "true")
 	pods, err := podview.New(mgr, "gated", func(p *corev1.Pod) bool { return isGated(p) && p.Spec.NodeName == "" })
-	if err := errors.Join(err, indexRoom(mgr, "nomination")); err != nil {
+	cluster, errDevices := devices.NewCluster(mgr.GetClient(), mgr.GetRESTMapper())
+	if err := errors.Join(err, errDevices, indexRoom(mgr, "nomination")); err != nil {
 		return err
 	}
 	return ctrl.NewControllerManagedBy(mgr).Named("nomination").
 		WatchesRawSource(pods.Changes(enqueueAll())).
-		Complete(&nominator{client: mgr.GetClient(), pods: pods})
+		Complete(&nominator{client: mgr.GetClient(), pods: pods, devices: cluster})
 }
 
 // Reconcile implements reconcile.Reconciler. It handles all Pods, whatever the request is.
@@ -75,14 +78,14 @@ func (n *nominator) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result,
 		return ctrl.Result{}, err
 	}
 	slices.SortFunc(pods.Items, func(a, b corev1.Pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
-	free := n.countNominated(pods.Items)
+	free, inventory := n.countNominated(pods.Items), n.devices.Inventory()
 	var failed error
 	for i := range pods.Items {
 		var err error
 		switch pod := &pods.Items[i]; {
 		case !isUnscheduled(pod):
 		case slices.ContainsFunc(pod.Spec.SchedulingGates, isShoalsGate):
-			err = n.nominate(ctx, pod.DeepCopy(), free)
+			err = n.nominate(ctx, pod.DeepCopy(), free, inventory)
 		case pod.Annotations[nominatedAnnotation] != "" && podstatus.IsUnschedulable(pod):
 			err = n.withdraw(ctx, pod.DeepCopy())
 		}
@@ -114,16 +117,18 @@ func (n *nominator) countNominated(steered []corev1.Pod) *room {
 
 // nominate nominates a node for a Pod unless that was done, and removes the gate. The gate goes even if the nomination
 // fails.
-func (n *nominator) nominate(ctx context.Context, pod *corev1.Pod, free *room) (failed error) {
+func (n *nominator) nominate(ctx context.Context, pod *corev1.Pod, free *room, inventory *devices.Inventory) (failed error) {
 	if n.recent[pod.UID] == "" {
-		var nodes []corev1.Node
-		nodes, failed = free.preferredBy(ctx, pod)
+		nodes, errNodes := free.preferredBy(ctx, pod)
 		wants := needsOf(pod)
-		if node := free.used.bestNode(wants, nodes, preferenceOf(pod)); node != nil && failed == nil {
+		wants.devices, failed = inventory.RequestOf(ctx, pod)
+		failed = errors.Join(errNodes, failed)
+		if node := free.used.bestNode(ctx, wants, nodes, preferenceOf(pod)); node != nil && failed == nil {
 			failed = n.setNominated(ctx, pod, node.Name)
 			if failed == nil {
 				n.recent[pod.UID], free.counted[pod.UID] = node.Name, true
 				free.used.add(node.Name, wants.requests)
+				wants.devices.Take(ctx, node)
 			}
 		}
 	}

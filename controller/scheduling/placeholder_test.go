@@ -88,6 +88,13 @@ func TestStandIns(t *testing.T) {
 			want: "- keeper:b2+room placeholder", downloads: "b2",
 		},
 		{name: "devices of DRA", spec: "resourceClaims: [{name: gpu}]", pods: 1, want: "obstacle"},
+		{name: "a resource that no node lists", nodes: "a", pods: 1, want: "keeper:a+placeholder", downloads: "a", change: func(p *corev1.Pod) {
+			p.Spec.Containers[0].Resources.Requests["rdma/hca"] = resource.MustParse("1")
+		}},
+		{
+			name: "it will preempt", nodes: "a", running: "a a", pods: 1, want: "keeper:a", downloads: "a",
+			change: func(p *corev1.Pod) { p.Spec.Priority = new(int32(1)) },
+		},
 		{name: "in a queue", change: func(p *corev1.Pod) { p.Status.Conditions = nil }, pods: 1, want: "-"},
 		{name: "it preempts", change: func(p *corev1.Pod) { p.Status.NominatedNodeName = "a" }, pods: 1, want: "-"},
 		{
@@ -136,7 +143,7 @@ func TestStandIns(t *testing.T) {
 			}
 			r := requests{current: map[download]bool{{"m", c.kept}: true}}
 			var got []string
-			for _, place := range r.update(need, waiting, nodes, usageOf(running), now) {
+			for _, place := range r.update(t.Context(), need, waiting, newChooser(nodes, running), now) {
 				pods, prospect := neededPods(&place, now)
 				var kinds []string
 				for _, pod := range pods {

@@ -73,7 +73,7 @@ func TestFreeResources(t *testing.T) {
 			NodeName:   node,
 			Containers: []corev1.Container{{Resources: asks(list(cpu, gpus))}},
 			InitContainers: []corev1.Container{
-				{Resources: asks(list("64", "8"))},
+				{Resources: asks(list("16", "2"))}, // the scheduler counts it if it is larger than the others
 				{Resources: asks(list("8", "0")), RestartPolicy: &always},
 			},
 		}}
@@ -86,10 +86,10 @@ func TestFreeResources(t *testing.T) {
 	cordoned.Spec.Unschedulable = true
 	down.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown}}
 	got := freeResources(
-		[]corev1.Node{node("idle"), node("cpu"), node("gpu"), node("full"), cordoned, down},
-		[]corev1.Pod{pod("cpu", "40", "1"), pod("gpu", "0", "4"), pod("gpu", "0", "2"), pod("full", "0", "8")},
+		[]corev1.Node{node("idle"), node("cpu"), node("gpu"), node("full"), node("init"), cordoned, down},
+		[]corev1.Pod{pod("cpu", "40", "1"), pod("gpu", "0", "4"), pod("gpu", "0", "2"), pod("full", "0", "8"), pod("init", "0", "1")},
 	)
-	for name, want := range map[string]float64{"idle": 1, "cpu": 0.25, "gpu": 0.25, "full": 0, "cordoned": 0, "down": 0} {
+	for name, want := range map[string]float64{"idle": 1, "cpu": 0.25, "gpu": 0.25, "full": 0, "init": 0.75, "cordoned": 0, "down": 0} {
 		if got[name] != want {
 			t.Errorf("%s has %v free, want %v", name, got[name], want)
 		}

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/shoal-project/shoal/controller/internal/devices"
 	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -35,6 +36,7 @@ type download struct{ model, node string }
 type requests struct {
 	current map[download]bool
 	failed  map[download]time.Time
+	trials  map[types.UID]*trial
 	placed  []placement // the last result of update
 }
 
@@ -57,23 +59,26 @@ func (r *requests) byModel(drafts map[string]bool) map[string][]string {
 
 // downloadNeed is what requests depend on, besides Pods and nodes.
 type downloadNeed struct {
-	required   map[string][]string        // the result of requiredLabels
-	has        map[string]map[string]bool // by model and node
-	models     map[string]wire.ModelStatus
-	fetchable  map[string]bool // by model
-	unfinished map[string]bool // the same
-	drafts     map[string]bool // the same
-	hasPeer    map[string]bool // by node
-	kept       map[string]bool // the nodes with a keeper
-	running    []neighbour
+	required    map[string][]string        // the result of requiredLabels
+	has         map[string]map[string]bool // by model and node
+	models      map[string]wire.ModelStatus
+	fetchable   map[string]bool // by model
+	unfinished  map[string]bool // the same
+	drafts      map[string]bool // the same
+	hasPeer     map[string]bool // by node
+	kept        map[string]bool // the nodes with a keeper
+	running     []neighbour
+	devices     map[types.UID]*devices.Request
+	awaitsClaim map[types.UID]bool // see restrictToVolumes
 }
 
 // placement is where a waiting Pod is expected.
 type placement struct {
+	choice
 	pod       *corev1.Pod // without its requirement, and with all rules that rules.go adds
 	models    []string
 	fetchable bool         // whether a new node could get the models
-	node      *corev1.Node // nil if the Pod fits nowhere
+	refused   *corev1.Node // the node that the Pod has just given up, or nil
 	lacks     bool         // whether the node lacks any of the models
 	keep      bool         // whether the node has to stay for the Pod
 	free      bool         // whether the scheduler may give the Pod any node now
@@ -82,23 +87,13 @@ type placement struct {
 // updateRequests replaces the current requests, and the placeholders. pods are those that require their models, the
 // oldest first. It returns the prospects by model.
 func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volumes *modelVolumes, pods []corev1.Pod, nodes []corev1.Node) (map[string]Prospect, error) {
-	var waiting []*corev1.Pod
-	for i := range pods {
-		// A Pod with a gate may wait in a queue for days.
-		p := &pods[i]
-		isDue := isUnscheduled(p) && len(p.Spec.SchedulingGates) == 0 && volumes.knowsAll(p)
-		if isDue && need.required[requiredLabel(p)] != nil && len(waiting) < maxServed {
-			p = p.DeepCopy()
-			if err := c.bound.restrictToVolumes(ctx, c.apiServer, p, volumes); err != nil {
-				return nil, err
-			}
-			waiting = append(waiting, p)
-		}
+	waiting, err := c.duePods(ctx, &need, volumes, pods)
+	if err != nil {
+		return nil, err
 	}
 	var running []corev1.Pod
 	var drivers storagev1.CSINodeList
 	if len(waiting) > 0 {
-		var err error
 		running, err = listRunning(ctx, c.client)
 		if err := errors.Join(err, c.client.List(ctx, &drivers, client.UnsafeDisableDeepCopy)); err != nil {
 			return nil, err
@@ -115,7 +110,8 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volu
 	}
 	waiting = slices.DeleteFunc(waiting, func(p *corev1.Pod) bool { return hasNode[p.UID] })
 	if c.placeholders == nil {
-		c.requests.update(need, waiting, nodes, usageOf(running), time.Now())
+		c.requests.update(ctx, need, waiting, newChooser(nodes, running), time.Now())
+		c.tellOfRefusals()
 		return nil, nil
 	}
 	existing, err := c.placeholders.list(ctx)
@@ -127,7 +123,35 @@ func (c *Controller) updateRequests(ctx context.Context, need downloadNeed, volu
 	}
 	others := slices.DeleteFunc(running, func(p corev1.Pod) bool { return c.placeholders.owns(&p) })
 	now := time.Now()
-	return c.placeholders.update(ctx, c.requests.update(need, waiting, nodes, usageOf(others), now), existing, now)
+	placed := c.requests.update(ctx, need, waiting, newChooser(nodes, others), now)
+	c.tellOfRefusals()
+	return c.placeholders.update(ctx, placed, existing, now)
+}
+
+// duePods returns copies of the Pods for which nodes are looked for. It adds their devices and claims to need.
+func (c *Controller) duePods(ctx context.Context, need *downloadNeed, volumes *modelVolumes, pods []corev1.Pod) (due []*corev1.Pod, _ error) {
+	inventory := c.devices.Inventory()
+	need.devices, need.awaitsClaim = map[types.UID]*devices.Request{}, map[types.UID]bool{}
+	for i := 0; i < len(pods) && len(due) < maxServed; i++ {
+		p := &pods[i]
+		// A Pod with a gate may wait in a queue for days.
+		if !isUnscheduled(p) || len(p.Spec.SchedulingGates) > 0 || !volumes.knowsAll(p) || need.required[requiredLabel(p)] == nil {
+			continue
+		}
+		request, err := inventory.RequestOf(ctx, p)
+		if err != nil {
+			return nil, err
+		}
+		if request != nil && request.Incomplete {
+			continue
+		}
+		p = p.DeepCopy()
+		if need.awaitsClaim[p.UID], err = c.bound.restrictToVolumes(ctx, c.apiServer, p, volumes); err != nil {
+			return nil, err
+		}
+		due, need.devices[p.UID] = append(due, p), request
+	}
+	return due, nil
 }
 
 // neighboursOf returns the Pods that have a node, and are not being deleted.
@@ -145,25 +169,32 @@ func neighboursOf(pods []corev1.Pod, nodes []corev1.Node) (all []neighbour) {
 }
 
 // update places each waiting Pod on a node, in thought, and requests the models that this node lacks. Pods share nodes
-// as far as they fit, and a download stays on its node while a Pod fits there. It changes used.
-func (r *requests) update(need downloadNeed, waiting []*corev1.Pod, nodes []corev1.Node, used usage, now time.Time) (placed []placement) {
+// as far as they fit, and a download stays on its node while a Pod fits there.
+func (r *requests) update(ctx context.Context, need downloadNeed, waiting []*corev1.Pod, from *chooser, now time.Time) (placed []placement) {
 	r.noteFailures(need.models, now)
 	before, neighbours := r.current, slices.Clone(need.running)
-	r.current = map[download]bool{}
+	arriving := r.arriving(&need)
+	r.current, r.trials = map[download]bool{}, continueTrials(r.trials, waiting, now)
 	for _, pod := range waiting {
 		place := placement{pod: withoutRequirement(pod), models: need.required[requiredLabel(pod)]}
 		place.fetchable = !slices.ContainsFunc(place.models, func(model string) bool { return !need.fetchable[model] })
 		place.free = isEarly(pod) && !slices.ContainsFunc(place.models, func(model string) bool { return need.unfinished[model] })
-		wants := avoid(place.pod, forbiddenDomains(pod, neighbours, need.holdersOf(place.models, nodes)))
+		wants := avoid(place.pod, forbiddenDomains(pod, neighbours, need.holdersOf(place.models, from.nodes)))
+		wants.devices = need.devices[pod.UID]
 		rank := func(n *corev1.Node) int { return r.rank(&need, before, place.models, n, now) }
-		node := used.bestNode(wants, nodes, rank)
-		if node == nil {
-			node = used.bestNode(wants.despiteSoftTaints(), nodes, rank)
+		trial := r.trials[pod.UID]
+		place.choice = from.choose(ctx, pod, wants, func(n *corev1.Node) int {
+			return trial.score(n, rank(n), need.lacks(place.models, n.Name))
+		})
+		// A gang starts only when all of its Pods have nodes. So no node is blamed while others get the same models.
+		couldStart := place.node != nil && isRefusedBy(pod, place.node) && !need.awaitsClaim[pod.UID] &&
+			!slices.ContainsFunc(place.models, func(model string) bool { return arriving[model] })
+		if trial.observe(place.node, couldStart, now) {
+			place.refused = place.node
 		}
-		if node != nil {
-			used.add(node.Name, wants.requests)
+		if node := place.node; node != nil {
 			neighbours = append(neighbours, neighbour{pod, node})
-			place.node, place.lacks, place.keep = node, need.lacks(place.models, node.Name), need.kept[node.Name]
+			place.lacks, place.keep = need.lacks(place.models, node.Name), need.kept[node.Name]
 			if place.lacks && rank(node) != rankPreloading {
 				place.keep = true
 				r.request(&need, place.models, node.Name)
@@ -181,6 +212,17 @@ func (r *requests) update(need downloadNeed, waiting []*corev1.Pod, nodes []core
 	}
 	r.placed = placed
 	return placed
+}
+
+// arriving returns the models that a requested node is fetching.
+func (r *requests) arriving(need *downloadNeed) map[string]bool {
+	models := map[string]bool{}
+	for d := range r.current {
+		if !need.has[d.model][d.node] && r.failed[d].IsZero() {
+			models[d.model] = true
+		}
+	}
+	return models
 }
 
 // request asks a node for the models that it lacks, as soon as it has a peer.

@@ -64,7 +64,7 @@ func TestRequests(t *testing.T) {
 		}
 		delete(need.hasPeer, c.noPeer)
 		r := requests{current: map[download]bool{{"m", c.before}: true}}
-		r.update(need, c.waiting, nodes, usage{}, time.Unix(1, 0))
+		r.update(t.Context(), need, c.waiting, newChooser(nodes, nil), time.Unix(1, 0))
 		if got := fmt.Sprint(r.byModel(nil)["m"]); got != c.want {
 			t.Errorf("%s: got %s, want %s", c.name, got, c.want)
 		}

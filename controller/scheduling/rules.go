@@ -8,6 +8,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"sigs.k8s.io/controller-runtime/pkg/client"
@@ -81,8 +82,9 @@ type boundClaims struct {
 	since time.Time
 }
 
-// restrictToVolumes lets a Pod run only where its other volumes are, such as a disk in one zone.
-func (b *boundClaims) restrictToVolumes(ctx context.Context, from client.Reader, pod *corev1.Pod, models *modelVolumes) error {
+// restrictToVolumes lets a Pod run only where its other volumes are, such as a disk in one zone. It reports
+// whether the scheduler waits for a claim: for one that does not exist, or for that of a model to be bound.
+func (b *boundClaims) restrictToVolumes(ctx context.Context, from client.Reader, pod *corev1.Pod, models *modelVolumes) (waits bool, _ error) {
 	// A new Pod may have a new claim with a known name.
 	if time.Since(b.since) > resourceCheckInterval || !pod.CreationTimestamp.Add(time.Second).Before(b.since) {
 		*b = boundClaims{map[client.ObjectKey][]corev1.NodeSelectorTerm{}, time.Now()}
@@ -93,16 +95,20 @@ func (b *boundClaims) restrictToVolumes(ctx context.Context, from client.Reader,
 		}
 		key := client.ObjectKey{Namespace: pod.Namespace, Name: v.PersistentVolumeClaim.ClaimName}
 		if _, isModel := models.claims[key]; isModel {
+			waits = waits || !models.bound[key]
 			continue
 		}
-		if err := b.read(ctx, from, key); client.IgnoreNotFound(err) != nil {
-			return fmt.Errorf("reading the volume of the claim %s: %w", key, err)
+		switch err := b.read(ctx, from, key); {
+		case apierrors.IsNotFound(err):
+			waits = true
+		case err != nil:
+			return false, fmt.Errorf("reading the volume of the claim %s: %w", key, err)
 		}
 		if terms := b.terms[key]; len(terms) > 0 {
 			restrict(pod, terms...)
 		}
 	}
-	return nil
+	return waits, nil
 }
 
 // read adds a claim to b.terms, unless it is known or not bound.

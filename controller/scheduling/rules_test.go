@@ -46,7 +46,7 @@ func TestBoundClaimIsReadOnce(t *testing.T) {
 			time.Sleep(minUpdateInterval)
 			disk = zonalDisk{zone: zone}
 			waiting := pod.DeepCopy()
-			err := bound.restrictToVolumes(t.Context(), &disk, waiting, &modelVolumes{})
+			_, err := bound.restrictToVolumes(t.Context(), &disk, waiting, &modelVolumes{})
 			rules := fmt.Sprint(waiting.Spec.Affinity)
 			if err != nil || disk.reads != reads || !strings.Contains(rules, zone) {
 				t.Errorf("%s: %d reads, want %d, and %q in %s: %v", what, disk.reads, reads, zone, rules, err)

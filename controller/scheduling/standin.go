@@ -22,14 +22,14 @@ func neededPods(place *placement, now time.Time) (pods []*corev1.Pod, prospect P
 	if place.keep {
 		pods, prospect.Expected = append(pods, keeperOn(place.node.Name)), true
 	}
-	pod := place.pod
+	pod, needsNode := place.pod, place.node == nil || place.guessed
 	switch {
-	case place.free || !place.fetchable || place.node != nil && !place.lacks:
+	case place.free || !place.fetchable:
+		return pods, prospect
+	case !needsNode && (!place.lacks || place.hiddenRoom || len(pod.Spec.ResourceClaims) > 0):
 		return pods, prospect
 	case len(pod.Spec.ResourceClaims) > 0:
-		if place.node == nil {
-			prospect.Obstacle = "a placeholder cannot ask for its resourceClaims"
-		}
+		prospect.Obstacle = "a placeholder cannot ask for its resourceClaims"
 		return pods, prospect
 	case !podstatus.IsUnschedulable(pod) || pod.Status.NominatedNodeName != "": // a scheduler has it in a queue, or makes room for it
 		return pods, prospect
@@ -37,7 +37,7 @@ func neededPods(place *placement, now time.Time) (pods []*corev1.Pod, prospect P
 	delay, _ := time.ParseDuration(pod.Annotations[ownDelayAnnotation]) // Cluster Autoscaler ignores a wrong value, too
 	switch {
 	case now.Sub(pod.CreationTimestamp.Time) < max(delay, schedulerGrace):
-	case place.node == nil:
+	case needsNode:
 		pods = append(pods, placeholderFor(pod))
 	default:
 		pods = append(pods, placeholderOn(place.node, pod))

@@ -23,6 +23,7 @@ type modelVolumes struct {
 	// byModel has the objects on which the nodes of a model are listed, by the name of its ModelReplica.
 	byModel map[string][]client.Object
 	claims  map[client.ObjectKey]string // the model of each PVC
+	bound   map[client.ObjectKey]bool   // the same
 	images  []*shoalv1alpha1.ModelReplica
 	// fetchable are the models that a further node may fetch.
 	fetchable map[string]bool
@@ -42,6 +43,7 @@ func listVolumes(ctx context.Context, from client.Reader, unfinished map[client.
 	}
 	v := &modelVolumes{byModel: map[string][]client.Object{}, claims: map[client.ObjectKey]string{}, fetchable: map[string]bool{}}
 	v.unfinished, v.fresh, v.drafts = map[string]bool{}, map[string]bool{}, map[string]bool{}
+	v.bound = map[client.ObjectKey]bool{}
 	for claim, model := range unfinished {
 		v.claims[claim], v.fetchable[model], v.unfinished[model] = model, true, true
 	}
@@ -66,6 +68,7 @@ func listVolumes(ctx context.Context, from client.Reader, unfinished map[client.
 		if owner := metav1.GetControllerOf(claim); owner != nil && claimNames[owner.Name] == claim.Name {
 			v.byModel[owner.Name] = append(v.byModel[owner.Name], claim)
 			v.claims[client.ObjectKeyFromObject(claim)] = owner.Name
+			v.bound[client.ObjectKeyFromObject(claim)] = claim.Status.Phase == corev1.ClaimBound
 		}
 	}
 	return v, nil

@@ -30,9 +30,15 @@ func (r *region) has(t *testing.T, node string, inMemory bool, models ...string)
 		}
 		report.Models = append(report.Models, m)
 	}
+	r.report(t, report)
+}
+
+// report sends a node's report now, and again later.
+func (r *region) report(t *testing.T, report wire.Progress) {
+	t.Helper()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.reports[node] = report
+	r.reports[report.Node] = report
 	if err := r.tracker.Report(within(t), report); err != nil {
 		t.Fatal(err)
 	}
@@ -201,6 +207,7 @@ func (r *region) checkAdmission(t *testing.T) {
 		{"required, a preferred Pod anti-affinity", vllm(required, fmt.Sprintf(near, "podAntiAffinity"), "one"), "required one" + available},
 		{"own soft spreading", vllm("", strings.Replace(spreads, "DoNotSchedule", "ScheduleAnyway", 1), "one"), ""},
 		{"in a group of Kueue", vllm(inGroup, "", "one"), ""},
+		{"in a group that an annotation names", vllm("annotations: {kueue.x-k8s.io/pod-group-name: a}", "", "one"), ""},
 		{"with its role in that group", vllm(inGroup+", annotations: {kueue.x-k8s.io/role-hash: main}", "", "one"), preferred},
 		{"an image by its digest", vllm("", "", repository+"@"+digest), image + neutral},
 		{"an image in another registry", vllm("", "", "other.example.com/qwen:8b@"+digest), image + neutral},

@@ -101,6 +101,10 @@ rules:
 - apiGroups: [""]
   resources: [nodes]
   verbs: [patch]
+# Choose nodes that have the devices of a waiting Pod.
+- apiGroups: [resource.k8s.io]
+  resources: [deviceclasses, resourceclaims, resourceslices]
+  verbs: [list, watch]
 {{- end }}
 {{- if include "shoal.hasWebhook" . }}
 # Tell the API server the certificate of the webhook.

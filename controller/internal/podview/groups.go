@@ -2,7 +2,6 @@ package podview
 
 import (
 	"fmt"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -29,21 +28,9 @@ func Group(p *corev1.Pod) (name string, needsModel bool) {
 		return fmt.Sprintf("group %s of the LeaderWorkerSet %s (revision %s)",
 			labels[lwsGroup], labels[lwsName], labels[lwsRevision]), true
 	case labels[rayCluster] != "":
-		return "the RayCluster " + labels[rayCluster], labels[rayRole] == "worker" || hasDevice(p)
+		return "the RayCluster " + labels[rayCluster], labels[rayRole] == "worker" || HasDevice(p)
 	}
 	return "", false
-}
-
-// hasDevice reports whether a Pod requests an extended resource, such as a GPU.
-func hasDevice(p *corev1.Pod) bool {
-	for _, requests := range Requests(p) {
-		for name, amount := range requests {
-			if strings.Contains(string(name), "/") && !amount.IsZero() {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // groupLabels returns the labels that Group reads, or nil.

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/component-helpers/resource"
 
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
@@ -53,24 +54,21 @@ func MayBeModel(v corev1.Volume) bool {
 	return v.PersistentVolumeClaim != nil || v.Image != nil || v.CSI != nil && v.CSI.Driver == "csi.shoal.dev"
 }
 
-// outline returns a Pod's identity, node, phase, resource requests, models and group.
+// outline returns a Pod's identity, node, priority, phase, resource requests, models and group.
 func outline(p *corev1.Pod) corev1.Pod {
 	kept := corev1.Pod{ObjectMeta: metav1.ObjectMeta{
 		Namespace: p.Namespace, Name: p.Name, UID: p.UID, ResourceVersion: p.ResourceVersion,
 		CreationTimestamp: p.CreationTimestamp, DeletionTimestamp: p.DeletionTimestamp,
 	}}
-	kept.Spec.NodeName, kept.Status.Phase = p.Spec.NodeName, p.Status.Phase
+	kept.Spec.NodeName, kept.Spec.Priority, kept.Status.Phase = p.Spec.NodeName, p.Spec.Priority, p.Status.Phase
 	for _, v := range p.Spec.Volumes {
 		if MayBeModel(v) {
 			kept.Spec.Volumes = append(kept.Spec.Volumes, v)
 		}
 	}
-	for _, requests := range Requests(p) {
-		only := corev1.Container{Resources: corev1.ResourceRequirements{Requests: requests}}
-		kept.Spec.Containers = append(kept.Spec.Containers, only)
-	}
+	kept.Spec.Containers = []corev1.Container{{Resources: corev1.ResourceRequirements{Requests: Requests(p)}}}
 	if kept.Labels = groupLabels(p); kept.Labels != nil {
-		kept.Status.Conditions = p.Status.Conditions
+		kept.Spec.ResourceClaims, kept.Status.Conditions = p.Spec.ResourceClaims, p.Status.Conditions
 	}
 	if text := p.Annotations[modeluse.Annotation]; text != "" {
 		kept.Status.Conditions = p.Status.Conditions
@@ -83,15 +81,21 @@ func outline(p *corev1.Pod) corev1.Pod {
 	return kept
 }
 
-// Requests returns the resource requests of a Pod's containers and sidecars.
-func Requests(p *corev1.Pod) (all []corev1.ResourceList) {
-	for i := range p.Spec.Containers {
-		all = append(all, p.Spec.Containers[i].Resources.Requests)
-	}
-	for _, c := range p.Spec.InitContainers {
-		if c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways {
-			all = append(all, c.Resources.Requests)
+// Requests returns what a Pod takes of a node, as the scheduler counts it: with init containers, overhead, and the
+// resources of the Pod as a whole. The caller may change the result.
+func Requests(p *corev1.Pod) corev1.ResourceList {
+	return resource.PodRequests(p, resource.PodResourcesOptions{})
+}
+
+// HasDevice reports whether a Pod has a claim of DRA, or requests an extended resource, such as a GPU.
+func HasDevice(p *corev1.Pod) bool {
+	for name, amount := range Requests(p) {
+		if IsExtended(name) && !amount.IsZero() {
+			return true
 		}
 	}
-	return all
+	return len(p.Spec.ResourceClaims) > 0
 }
+
+// IsExtended reports whether a resource is not one of Kubernetes' own, such as cpu.
+func IsExtended(name corev1.ResourceName) bool { return strings.Contains(string(name), "/") }

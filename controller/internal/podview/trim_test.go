@@ -34,7 +34,7 @@ func TestTrim(t *testing.T) {
 			if rules, env := p.Spec.NodeSelector != nil, p.Spec.Containers[0].Env != nil; rules != c.rules || env != c.env {
 				t.Errorf("has its rules: %t, its variables: %t", rules, env)
 			}
-			if p.Spec.NodeName != "a" || Requests(&p)[0].Cpu().Value() != 2 || (c.volume == claim) != (len(p.Spec.Volumes) == 1) {
+			if p.Spec.NodeName != "a" || new(Requests(&p)).Cpu().Value() != 2 || (c.volume == claim) != (len(p.Spec.Volumes) == 1) {
 				t.Errorf("wrong node, requests or volumes: %+v", p.Spec)
 			}
 			if again, _ := Trim(p.DeepCopy()); !reflect.DeepEqual(again, &p) { // an informer may do that
