@@ -180,6 +180,7 @@ func (c *checker) checkNames(files []model.File) (err error) {
 // checkShards reads the indexes one after another, because they can be large.
 func (c *checker) checkShards(ctx context.Context, files []model.File) error {
 	shards := newShardCheck(&c.findings, files)
+	shards.notExcluded = func(file string) bool { return !choice.Excludes(c.source, file) }
 	if s, ok := c.source.(narrowedSource); ok {
 		shards.leftOut = s.LeftOut()
 	}

@@ -3,6 +3,7 @@ package publish
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -48,6 +49,42 @@ func TestCheckWarns(t *testing.T) {
 	}
 	if got, err := checkSource(t, many); err == nil || len(got) != 6 || !strings.Contains(got[5], "95 more") {
 		t.Errorf("%q, %v", got, err)
+	}
+}
+
+// TestIndexDecidesAboutShards has the layout of MiniMax-M2.7, whose 125 shards are named as if there were 130.
+func TestIndexDecidesAboutShards(t *testing.T) {
+	const index = "model.safetensors.index.json"
+	shard := func(i int) string { return fmt.Sprintf("model-%05d-of-00130.safetensors", i) }
+	for name, tc := range map[string]struct {
+		first, last, step int
+		without, missing  []string
+	}{
+		"fewer than named":  {0, 124, 1, nil, nil},
+		"counted from 1":    {1, 3, 1, nil, nil},
+		"gaps in between":   {2, 130, 4, nil, nil},
+		"the last is lost":  {0, 124, 1, []string{shard(124)}, []string{shard(124)}},
+		"the first is lost": {0, 124, 1, []string{shard(0)}, []string{shard(0)}},
+		"without the index": {0, 127, 1, []string{index}, []string{shard(128), shard(129)}},
+	} {
+		files, entries := bytesSource{}, []string{}
+		for i := tc.first; i <= tc.last; i += tc.step {
+			files[shard(i)], entries = tensor, append(entries, fmt.Sprintf(`"t%d": %q`, i, shard(i)))
+		}
+		files[index] = `{"weight_map": {` + strings.Join(entries, ",") + "}}"
+		for _, file := range tc.without {
+			delete(files, file)
+		}
+		warnings, err := checkSource(t, files)
+		var missing []string
+		if incomplete, ok := errors.AsType[*IncompleteError](err); ok {
+			for _, problem := range incomplete.Problems {
+				missing = append(missing, strings.Fields(problem)[0])
+			}
+		}
+		if !slices.Equal(missing, tc.missing) || len(warnings) > 0 || (err == nil) != (tc.missing == nil) {
+			t.Errorf("%s: %q, %v", name, warnings, err)
+		}
 	}
 }
 

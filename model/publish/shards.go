@@ -64,17 +64,18 @@ type shardCheck struct {
 	*findings
 	there   map[string]bool
 	missing map[string]string // the missing file -> a file that shows that it should exist
-	// needed are the files that complete indexes name, and indexed the folders of these indexes.
-	needed, indexed map[string]bool
+	// named are the existing files that indexes name, and indexed the folders of the complete indexes.
+	named, indexed map[string]bool
 	// weightsIn are the folders with weights, and weightsBelow also their parents.
 	weightsIn, weightsBelow map[string]bool
 	leftOut                 []string // second copies of the weights, whose indexes stay
+	notExcluded             func(file string) bool
 }
 
 func newShardCheck(found *findings, files []model.File) *shardCheck {
 	c := &shardCheck{
 		findings: found, there: make(map[string]bool, len(files)), missing: map[string]string{},
-		needed: map[string]bool{}, indexed: map[string]bool{},
+		named: map[string]bool{}, indexed: map[string]bool{},
 		weightsIn: map[string]bool{}, weightsBelow: foldersAboveWeights(files),
 	}
 	for _, f := range files {
@@ -110,21 +111,22 @@ func (c *shardCheck) checkIndex(index string, text []byte) {
 	dir := path.Dir(index)
 	var absent []string
 	for _, name := range names {
-		if file := path.Join(dir, name); !c.there[file] {
+		if file := path.Join(dir, name); c.there[file] {
+			c.named[file] = true
+		} else {
 			absent = append(absent, file)
 		}
 	}
 	switch {
 	case len(absent) == 0:
 		c.indexed[dir] = true
-		for _, name := range names {
-			c.needed[path.Join(dir, name)] = true
-		}
 	case len(absent) == len(names) && slices.Contains(c.leftOut, absent[0]):
 	case len(absent) == len(names) && (c.weightsBelow[dir] || c.weightsIn[path.Dir(dir)] || c.weightsIn["."]):
 		// Many models have two sets of weights, and the user has left one out. Weights in a sibling
 		// folder do not count: they are another component, as in a pipeline of diffusers.
 		c.warn("%s names only missing files: exclude it, if the other weights are the right ones", index)
+	case len(absent) == len(names) && !slices.ContainsFunc(absent, c.notExcluded):
+		// The user has excluded the whole set, for example to get only a tokenizer.
 	default:
 		for _, file := range absent {
 			c.addMissing(file, index)
@@ -185,7 +187,7 @@ type shards struct {
 	series
 	example string
 	digits  int  // of the shortest number
-	needed  bool // whether a complete index names one of them
+	named   bool // whether an index names one of them
 }
 
 // checkSeries looks for gaps in numbered files, after all calls of checkIndex.
@@ -203,10 +205,15 @@ func (c *shardCheck) checkSeries(files []model.File) {
 			all, bySeries[key] = append(all, s), s
 		}
 		s.example, s.digits = min(s.example, f.Path), min(s.digits, len(number))
-		s.needed = s.needed || c.needed[f.Path]
+		s.named = s.named || c.named[f.Path]
 	}
 	for _, s := range all {
-		c.checkGaps(s)
+		// Loaders open the files that the index names, and never count the numbers (get_checkpoint_shard_files in
+		// transformers/utils/hub.py, filter_duplicate_safetensors_files in vLLM's weight_utils.py). MiniMax-M2.7
+		// ends with model-00124-of-00130.
+		if !s.named {
+			c.checkGaps(s)
+		}
 	}
 	for file, by := range c.missing {
 		c.refuse("%s is missing: %s belongs to it; add the file, or exclude the whole set", file, by)
@@ -220,7 +227,7 @@ func (c *shardCheck) checkGaps(s *shards) {
 		first = 0
 	}
 	// No index names GGUF files, so an index does not show that they are not needed.
-	leftover := c.indexed[path.Dir(s.example)] && !s.needed && !weights.IsGGUF(s.example)
+	leftover := c.indexed[path.Dir(s.example)] && !weights.IsGGUF(s.example)
 	for i := first; i < first+s.count && len(c.missing) < maxProblems; i++ {
 		switch {
 		case c.there[name(i)]:

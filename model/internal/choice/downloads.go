@@ -51,26 +51,18 @@ type Download struct {
 // Gaps has a sentence for each sign that a download has failed.
 type Gaps struct{ Problems, Warnings []string }
 
-// Source is a publish.Source. Only one that embeds an Outcome can have gaps.
-type Source interface {
-	List(ctx context.Context) ([]model.File, error)
-}
-
 // FindGaps compares the last listing of a source with the notes of the downloads that have filled it.
 func FindGaps(ctx context.Context, source Source) (all Gaps) {
-	s, ok := source.(interface{ lastInventory() *inventory })
-	if !ok || s.lastInventory() == nil || s.lastInventory().Downloads == nil {
+	v := inventoryOf(source)
+	if v == nil || v.Downloads == nil {
 		return Gaps{}
 	}
-	v := s.lastInventory()
 	for _, d := range v.Downloads() {
 		found := v.gapsOf(ctx, d)
 		all.Problems, all.Warnings = append(all.Problems, found.Problems...), append(all.Warnings, found.Warnings...)
 	}
 	return all
 }
-
-func (o *Outcome) lastInventory() *inventory { return o.last.Load() }
 
 // gapsOf compares the listing with one download. A folder keeps the lists of earlier commits, so it
 // goes by that of the last download, or else by the one that fits best.

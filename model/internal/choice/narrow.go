@@ -40,6 +40,27 @@ func (o *Outcome) LeftOut() []string { return cmp.Or(o.last.Load(), &inventory{}
 // ChangedByRules says how the files differ from those of model.Rules2. It is "" if they do not.
 func (o *Outcome) ChangedByRules() string { return cmp.Or(o.last.Load(), &inventory{}).change }
 
+// Source is a publish.Source. This package knows something of it only if it embeds an Outcome.
+type Source interface {
+	List(ctx context.Context) ([]model.File, error)
+}
+
+// inventoryOf returns the result of a source's last listing, or nil.
+func inventoryOf(source Source) *inventory {
+	if s, ok := source.(interface{ lastInventory() *inventory }); ok {
+		return s.lastInventory()
+	}
+	return nil
+}
+
+func (o *Outcome) lastInventory() *inventory { return o.last.Load() }
+
+// Excludes reports whether an exclude pattern of a listed source matches a file, which need not exist.
+func Excludes(source Source, file string) bool {
+	v := inventoryOf(source)
+	return v != nil && v.excludes(file)
+}
+
 // inventory describes the files that the patterns and the quantization choose.
 type inventory struct {
 	Listed
