@@ -63,8 +63,8 @@ const (
 )
 
 // Check looks for signs that parts of a model are missing: gaps in shards, git-lfs pointers,
-// unfinished or failed downloads, what the source has dropped, and weights that are empty, text, or
-// shorter than their header says. It reads only small files and headers.
+// unfinished or failed downloads, parts that a pipeline lists, what the source has dropped, and weights
+// that are empty, text, or shorter than their header says. It reads only small files and headers.
 // files are those that source has listed.
 //
 // It calls CheckLogins first. The error is a *LoginError, an *IncompleteError, ErrAmbiguous or an
@@ -82,8 +82,10 @@ func checkComplete(ctx context.Context, source Source, files []model.File) (warn
 		return nil, fmt.Errorf("%w: %s", ErrAmbiguous, s.Ambiguity())
 	}
 	c := &checker{source: source, splits: map[int][]string{}}
-	c.checkDownloads(ctx)
 	if err = c.checkNames(files); err == nil {
+		err = c.checkListing(ctx)
+	}
+	if err == nil {
 		err = c.checkShards(ctx, files)
 	}
 	if err == nil {
@@ -148,8 +150,9 @@ type checker struct {
 	splits map[int][]string // GGUF files, by the number of parts in their header
 }
 
-func (c *checker) checkDownloads(ctx context.Context) {
-	gaps := choice.FindGaps(ctx, c.source)
+// checkListing reports what the source knows to be missing.
+func (c *checker) checkListing(ctx context.Context) error {
+	gaps, err := choice.FindGaps(ctx, c.source)
 	if s, ok := c.source.(interface{ Dropped() []string }); ok {
 		gaps.Problems = append(gaps.Problems, s.Dropped()...)
 	}
@@ -159,6 +162,7 @@ func (c *checker) checkDownloads(ctx context.Context) {
 	for _, text := range gaps.Warnings {
 		c.warn("%s", text)
 	}
+	return err
 }
 
 func (c *checker) checkNames(files []model.File) (err error) {

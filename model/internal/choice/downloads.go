@@ -48,22 +48,6 @@ type Download struct {
 	UnfinishedBlobs map[string]bool
 }
 
-// Gaps has a sentence for each sign that a download has failed.
-type Gaps struct{ Problems, Warnings []string }
-
-// FindGaps compares the last listing of a source with the notes of the downloads that have filled it.
-func FindGaps(ctx context.Context, source Source) (all Gaps) {
-	v := inventoryOf(source)
-	if v == nil || v.Downloads == nil {
-		return Gaps{}
-	}
-	for _, d := range v.Downloads() {
-		found := v.gapsOf(ctx, d)
-		all.Problems, all.Warnings = append(all.Problems, found.Problems...), append(all.Warnings, found.Warnings...)
-	}
-	return all
-}
-
 // gapsOf compares the listing with one download. A folder keeps the lists of earlier commits, so it
 // goes by that of the last download, or else by the one that fits best.
 func (v *inventory) gapsOf(ctx context.Context, d Download) Gaps {

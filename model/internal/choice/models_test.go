@@ -22,6 +22,7 @@ import (
 type repository struct {
 	name, needs string
 	rules       model.Rules
+	isCopy      bool // in a folder or a bucket
 	files       []model.File
 	content     map[string]string
 	read        map[string]bool // by its quick start
@@ -64,11 +65,18 @@ func popularModels(t *testing.T) (all []*repository) {
 	return all
 }
 
+// listedSource is a source that has been listed.
+type listedSource struct {
+	choice.Source
+	choice.Outcome
+}
+
 // packed is the result of a listing.
 type packed struct {
 	files  []model.File
 	advice []string
 	others string // the further entries of the annotation
+	gaps   choice.Gaps
 	err    error
 
 	leftOut, change string
@@ -94,13 +102,19 @@ func (r *repository) pack(t testing.TB, words string) (p packed) {
 	listed := choice.Listed{Name: r.name, Open: func(_ context.Context, file string) (io.ReadCloser, error) {
 		return io.NopCloser(strings.NewReader(r.content[file])), nil
 	}}
+	if listed.Scheme = "hf://"; r.isCopy {
+		listed.Scheme, listed.Name = "", ""
+	}
 	for _, f := range r.files {
 		if c.AddFile(f.Path) {
 			listed.Files = append(listed.Files, f)
 		}
 	}
-	var outcome choice.Outcome
-	p.files, p.err = c.Narrow(t.Context(), listed, &outcome)
+	var outcome listedSource
+	p.files, p.err = c.Narrow(t.Context(), listed, &outcome.Outcome)
+	if p.gaps, err = choice.FindGaps(t.Context(), &outcome); err != nil {
+		t.Fatal(err)
+	}
 	p.advice, p.leftOut, p.change = outcome.Advice(t.Context()), outcome.DescribeLeftOut(400), outcome.ChangedByRules()
 	return p
 }

@@ -180,6 +180,24 @@ func TestOtherRepositories(t *testing.T) {
 		{"adapter_config.json", base("./qwen"), ""},
 		{"adapter_config.json", base("models/qwen"), ""},
 		{"adapter_config.json", base("merged"), ""},
+		{"adapter_config.json", `{"base_model_name_or_path": "a/b", "revision": "v2"}`, "hf://a/b@v2"},
+		{"adapter_config.json", `{"base_model_name_or_path": "a/b", "revision": "main", "tokenizer_name_or_path": "c/d"}`, "hf://a/b"},
+		{"adapter_config.json", `{"base_model_name_or_path": "a/b", "revision": "x secret=y"}`, "hf://a/b"},
+		{"adapter_config.json", `{"base_model_name_or_path": null, "revision": "v2"}`, ""},
+		{"adapter_config.json", "\ufeff" + base("a/b"), "hf://a/b"},
+		{"config.json", `{"speculators_config": {"verifier": {"name_or_path": "Acme/Big"}}}`, "hf://Acme/Big"},
+		{"config.json", `{"speculators_config": {"verifier": {"name_or_path": "/data/big"}}}`, ""},
+		{"config.json", `{"speculators_config": {"verifier": {"name_or_path": "a/b"}}, "auto_map": {"A": "a/b--m.A"}}`, "hf://a/b"},
+		{"config.json", `{"model_type": "ultravox", "text_model_id": "a/llm", "audio_model_id": "a/ear"}`, "hf://a/ear hf://a/llm"},
+		{"config.json", `{"model_type": "other", "text_model_id": "a/llm", "_name_or_path": "a/parent"}`, ""},
+		{"config.json", `{"custom_pipelines": {"task": {"impl": "x/code--p.P"}}}`, "hf://x/code include=*.py"},
+		{"config.json", `{"backbone": "a/resnet", "backbone_config": null}`, "hf://a/resnet include=config.json"},
+		{"config.json", `{"backbone": "a/resnet", "backbone_config": {"model_type": "resnet"}}`, ""},
+		{"config.json", `{"backbone": "resnet50", "backbone_config": null}`, ""},
+		{"audio_tokenizer_config.json", `{"audio_tokenizer_name_or_path": "a/codec"}`, "hf://a/codec"},
+		{"processor_config.json", `{"audio_tokenizer": {"audio_tokenizer_name_or_path": "a/codec"}}`, "hf://a/codec"},
+		{"sentence_bert_config.json", `{"tokenizer_name_or_path": "a/words"}`, "hf://a/words"},
+		{"modules.json", `[{"path": "", "type": "x/code--st.Module"}, {"type": "sentence_transformers.models.Normalize"}]`, "hf://x/code include=*.py"},
 		{"config.yaml", "  name: pyannote.audio.pipelines.X\n    segmentation: a/b@2022.07\n    embedding: $model/embedding", "hf://a/b@2022.07"},
 		{"config.yaml", "params:\n    embedding: folder/file.bin", ""},
 	} {
@@ -254,6 +272,7 @@ func TestAdviceToSaveSpace(t *testing.T) {
 // FuzzAdvice: whatever names and contents are, a warning is short and harmless, and its remedy can be parsed.
 func FuzzAdvice(f *testing.F) {
 	f.Add("chat.jinja", `{"auto_map": {"A": ["a/b--c.D"]}, "base_model_name_or_path": "a/b@c"}`)
+	f.Add("global_step1/-a, b_optim_states.pt", `{"speculators_config": {"verifier": {"name_or_path": "a/b"}}}`)
 	f.Add("onnx/-a, b.onnx", "  name: pyannote.audio.pipelines.X\n    embedding: a/b")
 	f.Add("a. Add: hf:/x.model", `{"dsseEnvelope": {"payload": "e30="}}`)
 	f.Add(strings.Repeat("é", 300)+"-Q4_0.gguf", "")

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"path"
 	"regexp"
@@ -13,150 +12,233 @@ import (
 
 	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
-	"github.com/shoal-project/shoal/model/internal/weights"
-	"github.com/shoal-project/shoal/model/source"
+	"github.com/shoal-project/shoal/model"
 )
 
-// Limits of the files that advice is about, of a message in a status in bytes, and of the API's lists of patterns.
-const maxAdvised, maxWarning, maxPatterns = 10_000, 1024, 32
+// This file finds what the libraries will fetch when they load a model.
 
 var (
-	// companion matches the names of tokenizers, templates, configurations, indexes and code.
-	companion = regexp.MustCompile(`config.*\.json$|^config\.yaml$|^(tokenizer|vocab|merges|chat_template).*\.(json|txt|model.*)$|` +
-		`^(model_index|modules|params|tekken|normalizer|added_tokens|special_tokens_map)\.json$|` +
-		`\.(jinja|model|tiktoken|spm|py|index(\.\w+)?\.json)$`)
-	// partFolder matches the folders whose files belong to the model above them.
-	partFolder = regexp.MustCompile(`(^|/)(tokenizer(_\d)?|scheduler|feature_extractor|(image_)?processor|\d_\w+|additional_chat_templates)$`)
-	modelCode  = regexp.MustCompile(`(^|/)(modeling|configuration|tokenization)_\w+\.py$`)
 	// hubName matches OWNER/NAME@REVISION, and Hugging Face's oldest models, which have no owner.
 	hubName = regexp.MustCompile(`^([^@/]+/[^@/]+|(gpt2|t5|(distil|al|xlm-)?(ro)?bert)[\w-]*)(@\w([.-]?\w){0,40})?$`)
 	// localFolder matches relative paths that look like the name on a hub.
 	localFolder  = regexp.MustCompile(`^(models?|outputs?|checkpoints?|ckpts?|data|saves|pretrained(_models)?|weights)/`)
 	pyannotePart = regexp.MustCompile(`(?m)^ +(?:segmentation|embedding): +["']?([^\s"']+)`)
-	// special matches what a word of the annotation cannot hold, and what is special in a pattern.
-	// No pattern may begin with a hyphen, and advice also uses the last part of a path alone.
-	special = regexp.MustCompile(`(^|/)-|[^\w./+-]`)
+	// priorInCard matches the pipeline that the header of a model card connects to its own (CONNECTED_PIPES_KEYS in
+	// diffusers/pipelines/pipeline_loading_utils.py). Only the families in hasPrior load it.
+	priorInCard = regexp.MustCompile(`(?m)^prior:\s*[-\[]\s*["']?([\w./-]+)`)
+	hasPrior    = regexp.MustCompile(`"_class_name":\s*"(Kandinsky|Wuerstchen|StableCascade)`)
 )
 
 // needKernels are the quantizations whose code in transformers calls the library kernels (transformers/integrations).
 var needKernels = []string{"fp8", "fbgemm_fp8", "mxfp4", "nvfp4", "eetq"}
 
-// Advice returns warnings about what a program will miss, and then about what it will not read.
-// A remedy follows ". Add: " or ". To save space, add: ", in words of the annotation shoal.dev/use.
-func (o *Outcome) Advice(ctx context.Context) []string {
-	v := o.last.Load()
-	if v == nil {
-		return nil
-	}
-	n := needs{scheme: cmp.Or(v.Scheme, "hf://"), self: v.Name, others: map[string]string{}}
-	for _, file := range []string{
-		"config.json", "tokenizer_config.json", "preprocessor_config.json", "processor_config.json",
-		"adapter_config.json", "config.yaml", // last, because they need more than the code of a repository
-	} {
-		text, err := v.read(ctx, file)
-		if err != nil {
-			break // the packing reports that
-		}
-		n.parse(text)
-	}
-	return slices.Concat(v.warnOfDropped(n.ownCode), n.warnings(), v.warnOfONNX(ctx), v.warnOfGGUF(), v.warnOfSpace())
-}
-
-// warnOfDropped warns of the companions that the patterns leave out although their weights are packed.
-func (v *inventory) warnOfDropped(ownCode bool) (warnings []string) {
-	packed := map[string]bool{} // the sets, and all folders above them. GGUF files need no companions.
-	for name := range v.sets {
-		counts := !weights.IsGGUF(name) && !copyFolder.MatchString(name) && v.copies[name] == ""
-		for at := name; counts && !packed[at]; at = path.Dir(at) {
-			packed[at] = true
-		}
-	}
-	ownCode = ownCode || slices.ContainsFunc(v.dropped, modelCode.MatchString)
-	var notIncluded, excluded, patterns, culprits []string
-	for _, file := range slices.Sorted(slices.Values(v.dropped)) {
-		owner := cmp.Or(setName(file), partFolder.ReplaceAllString(path.Dir(file), ""), ".")
-		name, isCode := path.Base(file), path.Ext(file) == ".py"
-		by := slices.DeleteFunc(slices.Clone(v.globs.Exclude), func(pattern string) bool {
-			return source.Globs{Exclude: []string{pattern}, Rules: v.globs.Rules}.Match(file)
-		})
-		switch {
-		case !packed[owner] || isCode && !ownCode:
-		case slices.ContainsFunc(by, func(pattern string) bool { return path.Base(pattern) == name }):
-		case len(by) > 0:
-			excluded, culprits = append(excluded, file), append(culprits, by...)
-		case isCode:
-			notIncluded, patterns = append(notIncluded, file), append(patterns, "*.py")
-		default:
-			notIncluded, patterns = append(notIncluded, file), append(patterns, asPattern(name))
-		}
-	}
-	const text = "the patterns leave out files that programs load with the weights: "
-	if len(notIncluded) > 0 {
-		words := listOption("include", v.globs.Include, patterns)
-		warnings = append(warnings, withRemedy(text+Names(notIncluded), ". Add: ", words))
-	}
-	if len(excluded) > 0 {
-		warnings = append(warnings, fmt.Sprintf("%s%s; change the exclude pattern %.50q", text, Names(excluded), culprits[0]))
-	}
-	return warnings
+// configFiles are the files in the top folder that may name other repositories.
+var configFiles = []string{
+	"config.json", "tokenizer_config.json", "preprocessor_config.json", "processor_config.json", "audio_tokenizer_config.json",
+	"adapter_config.json", "sentence_bert_config.json", "config.yaml", moduleList, modularList, pipelineList,
 }
 
 // needs is what the configurations of a model ask for.
 type needs struct {
-	scheme, self     string
-	others           map[string]string // other repositories, each with its options
+	*inventory
+	scheme           string
+	others           map[string]includes // by the addresses of other repositories
 	ownCode, harmony bool
 	kernelsFor       string // the quantization for which transformers fetches kernels, or ""
 }
 
-// parse adds what a configuration of transformers, peft or pyannote asks for.
-func (n *needs) parse(text []byte) {
-	if bytes.Contains(text, []byte("name: pyannote.audio.pipelines.")) {
-		for _, m := range pyannotePart.FindAllSubmatch(text, maxNamed) {
-			n.add(string(m[1]), "")
+// includes are the patterns for the files that are needed of a repository.
+type includes []string
+
+const allFiles = "*"
+
+// option returns what follows the repository in the annotation.
+func (patterns includes) option() string {
+	if word := listOption("include", nil, patterns); word != "" && !slices.Contains(patterns, allFiles) {
+		return " " + word
+	}
+	return ""
+}
+
+func (v *inventory) readNeeds(ctx context.Context) *needs {
+	n := &needs{inventory: v, scheme: cmp.Or(v.Scheme, "hf://"), others: map[string]includes{}}
+	for _, file := range configFiles {
+		text, err := v.read(ctx, file)
+		if err != nil {
+			break // the packing reports that
+		}
+		switch text = bytes.TrimPrefix(text, []byte("\ufeff")); file {
+		case "config.yaml":
+			n.parsePyannote(text)
+		case moduleList:
+			n.parseModuleClasses(text)
+		case modularList:
+			n.parseModular(text)
+		case pipelineList:
+			n.readPrior(ctx, text)
+		default:
+			n.parseConfig(file, text)
 		}
 	}
-	var config struct {
-		AutoMap map[string]any `json:"auto_map"`
-		Base    string         `json:"base_model_name_or_path"`
-		Type    string         `json:"model_type"`
-		// Quantization is at the top, also in a model with several parts.
-		Quantization struct {
-			Method string `json:"quant_method"`
-		} `json:"quantization_config"`
-	}
-	_ = jsonlimit.Unmarshal(text, &config, maxItems) // a field of another type leaves the others usable
-	for _, value := range config.AutoMap {
+	return n
+}
+
+// config has the fields by which the libraries name other repositories.
+type config struct {
+	audioTokenizer
+	// Classes, which may be in another repository (transformers/dynamic_module_utils.py, transformers/pipelines/__init__.py).
+	AutoMap   map[string]any `json:"auto_map"`
+	Pipelines map[string]struct {
+		Class string `json:"impl"`
+	} `json:"custom_pipelines"`
+	// The base model of an adapter (peft/auto.py).
+	Base         string `json:"base_model_name_or_path"`
+	BaseRevision string `json:"revision"`
+	// The model that vLLM serves with a speculator (maybe_override_with_speculators in vllm/transformers_utils/config.py).
+	Speculators struct {
+		Verifier struct {
+			Name string `json:"name_or_path"`
+		} `json:"verifier"`
+	} `json:"speculators_config"`
+	// The two towers of Ultravox (vllm/model_executor/models/ultravox.py).
+	TextModel  string `json:"text_model_id"`
+	AudioModel string `json:"audio_model_id"`
+	// A backbone whose configuration is not included (transformers/backbone_utils.py).
+	Backbone       string    `json:"backbone"`
+	BackboneConfig *struct{} `json:"backbone_config"`
+	// Tokenizer counts in sentence-transformers (base/modules/transformer.py). peft reads it only for training.
+	Tokenizer string `json:"tokenizer_name_or_path"`
+
+	AudioTokenizer audioTokenizer `json:"audio_tokenizer"`
+	Type           string         `json:"model_type"`
+	// Quantization is at the top, also in a model with several parts.
+	Quantization struct {
+		Method string `json:"quant_method"`
+	} `json:"quantization_config"`
+}
+
+// audioTokenizer is in a processor's configuration, or in a file of its own (transformers/processing_utils.py).
+type audioTokenizer struct {
+	Codec string `json:"audio_tokenizer_name_or_path"`
+}
+
+// parseConfig adds what a configuration of transformers, vLLM, peft or sentence-transformers asks for.
+func (n *needs) parseConfig(file string, text []byte) {
+	var c config
+	_ = jsonlimit.Unmarshal(text, &c, maxItems) // a field of another type leaves the others usable
+	for _, value := range c.AutoMap {
 		classes, _ := value.([]any) // of the slow and the fast tokenizer
 		for _, class := range append(classes, value) {
 			name, _ := class.(string)
-			if repository, _, found := strings.Cut(name, "--"); found && repository != n.self {
-				n.add(repository, " include=*.py")
-			} else if name != "" {
-				n.ownCode = true
-			}
+			n.addClass(name)
 		}
 	}
-	n.add(config.Base, "")
-	n.harmony = n.harmony || config.Type == "gpt_oss"
-	if slices.Contains(needKernels, config.Quantization.Method) {
-		n.kernelsFor = config.Quantization.Method
+	for _, pipeline := range c.Pipelines {
+		n.addClass(pipeline.Class)
+	}
+	n.add(atRevision(c.Base, c.BaseRevision), allFiles)
+	n.add(c.Speculators.Verifier.Name, allFiles)
+	n.add(cmp.Or(c.Codec, c.AudioTokenizer.Codec), allFiles)
+	if c.Type == "ultravox" {
+		n.add(c.TextModel, allFiles)
+		n.add(c.AudioModel, allFiles)
+	}
+	if c.BackboneConfig == nil && len(c.AutoMap) == 0 && strings.Contains(c.Backbone, "/") {
+		n.add(c.Backbone, "config.json")
+	}
+	if file == "sentence_bert_config.json" {
+		n.add(c.Tokenizer, allFiles)
+	}
+	n.harmony = n.harmony || c.Type == "gpt_oss"
+	if slices.Contains(needKernels, c.Quantization.Method) {
+		n.kernelsFor = c.Quantization.Method
 	}
 }
 
-func (n *needs) add(address, options string) {
+func (n *needs) parsePyannote(text []byte) {
+	if bytes.Contains(text, []byte("name: pyannote.audio.pipelines.")) {
+		for _, m := range pyannotePart.FindAllSubmatch(text, maxNamed) {
+			n.add(string(m[1]), allFiles)
+		}
+	}
+}
+
+// parseModuleClasses adds the code of modules, which is found as in transformers (sentence_transformers/util/misc.py).
+func (n *needs) parseModuleClasses(text []byte) {
+	var modules []module
+	_ = jsonlimit.Unmarshal(text, &modules, maxParts)
+	for _, m := range modules {
+		if strings.Contains(m.Type, "--") {
+			n.addClass(m.Type)
+		}
+	}
+}
+
+// parseModular adds the parts of a modular pipeline. diffusers prefers the model's own files for a part only if it loads
+// a folder (_is_local_component in diffusers/modular_pipelines/modular_pipeline.py), or an ordinary pipeline.
+func (n *needs) parseModular(text []byte) {
+	parts, _ := parseParts(modularList, text) // FindGaps reports that
+	usesOwnFiles := n.Name == "" || n.sizes[pipelineList] > 0
+	for _, p := range parts {
+		isOfPart := func(f model.File) bool { return path.Dir(f.Path) == p.folder && (!p.needsWeights || mayBeWeights(f)) }
+		isUnwanted := !n.globs.Match(path.Join(p.folder, partConfig))
+		if isUnwanted || usesOwnFiles && slices.ContainsFunc(n.Files, isOfPart) {
+			continue
+		}
+		files := asPattern(p.folder) + "/"
+		if p.folder == "." {
+			files = allFiles
+		}
+		n.add(atRevision(p.repository, p.revision), files)
+	}
+}
+
+func (n *needs) readPrior(ctx context.Context, pipeline []byte) {
+	if !hasPrior.Match(pipeline) {
+		return
+	}
+	card, _ := n.read(ctx, "README.md") // the packing reports that
+	if m := priorInCard.FindSubmatch(card); m != nil {
+		n.add(string(m[1]), allFiles)
+	}
+}
+
+// addClass takes a class such as modeling.Model, or OWNER/NAME--modeling.Model.
+func (n *needs) addClass(name string) {
+	if repository, _, found := strings.Cut(name, "--"); found && repository != n.Name {
+		n.add(repository, "*.py")
+	} else if name != "" {
+		n.ownCode = true
+	}
+}
+
+func (n *needs) add(address, files string) {
+	if n.isOtherRepository(address) {
+		n.others[address] = append(n.others[address], files)
+	}
+}
+
+// isOtherRepository reports whether an address is neither the model's own, nor a folder on its author's machine.
+func (v *inventory) isOtherRepository(address string) bool {
 	name, _, _ := strings.Cut(address, "@")
 	valid := hubName.MatchString(address) && hubcache.ValidName(name) && !localFolder.MatchString(name)
-	if valid && name != n.self && (n.scheme == "hf://" || strings.Contains(name, "/")) {
-		n.others[address] = options
+	needsOwner := v.Scheme != "" && v.Scheme != "hf://"
+	return valid && !strings.EqualFold(name, v.Name) && (!needsOwner || strings.Contains(name, "/"))
+}
+
+// atRevision returns NAME@REVISION, or only the name if that says the same or the revision cannot be written so.
+func atRevision(name, revision string) string {
+	if address := name + "@" + revision; revision != "main" && hubName.MatchString(address) {
+		return address
 	}
+	return name
 }
 
 func (n *needs) warnings() (warnings []string) {
 	if names := slices.Sorted(maps.Keys(n.others)); len(names) > 0 {
 		var words []string
 		for _, name := range names {
-			words = append(words, n.scheme+name+n.others[name])
+			words = append(words, n.scheme+name+n.others[name].option())
 		}
 		warnings = append(warnings, withRemedy("the model needs other repositories: "+Names(names), ". Add: ", words...))
 	}
@@ -169,38 +251,4 @@ func (n *needs) warnings() (warnings []string) {
 			"allow that, or set TIKTOKEN_ENCODINGS_BASE to a folder with o200k_base.tiktoken")
 	}
 	return warnings
-}
-
-// asPattern returns a pattern for a path. It has only ASCII characters, and cannot steer a terminal.
-func asPattern(name string) string { return special.ReplaceAllString(name, "${1}?") }
-
-// Names returns the first names for a message, in about 300 bytes.
-func Names(names []string) string { return namesWithin(names, 250) }
-
-// namesWithin adds no further name once the text has more than limit bytes.
-func namesWithin(names []string, limit int) (text string) {
-	for i, name := range names {
-		if len(text) > limit {
-			return fmt.Sprintf("%s and %d more", text, len(names)-i)
-		}
-		text = strings.TrimPrefix(fmt.Sprintf("%s, %.100s", text, asPattern(name)), ", ")
-	}
-	return text
-}
-
-// listOption returns a word that adds patterns to the given ones, or "" if the API would refuse them.
-func listOption(option string, given, added []string) string {
-	added = slices.Compact(slices.Sorted(slices.Values(added)))
-	if len(given)+len(added) > maxPatterns || slices.ContainsFunc(added, func(p string) bool { return len(p) > 256 }) {
-		return ""
-	}
-	return option + "=" + strings.Join(added, ",")
-}
-
-// withRemedy appends lead and words to a warning, unless a word is "" or a status would cut them.
-func withRemedy(text, lead string, words ...string) string {
-	if whole := text + lead + strings.Join(words, " "); len(whole) <= maxWarning && !slices.Contains(words, "") {
-		return whole
-	}
-	return text
 }

@@ -60,10 +60,17 @@ func formatOf(name string, pipeline bool) *format {
 	return nil
 }
 
+// canAdviseExcludes is false if a signature needs all files, or if the search for patterns would take too long.
+func (v *inventory) canAdviseExcludes() bool {
+	return v.sizes[modelSig] == 0 && len(v.Files) <= maxAdvised
+}
+
+// isWorthSaving is false up to a twentieth, which is not worth another download.
+func isWorthSaving(bytes, of int64) bool { return bytes > of/20 }
+
 // layout returns the formats of each folder, and those that hold the whole model, the most common first.
 func (v *inventory) layout(pipeline bool) (inFolder map[string][]*format, whole []*format) {
-	// A signature needs all files, and the search for patterns takes too long in a huge list.
-	if v.sizes[modelSig] > 0 || len(v.Files) > maxAdvised {
+	if !v.canAdviseExcludes() {
 		return nil, nil
 	}
 	inFolder = map[string][]*format{}
@@ -130,10 +137,9 @@ func (v *inventory) warnOfSpace() (warnings []string) {
 	if v.globs.OneCopy {
 		packed = oneCopy
 	}
-	// Less than a twentieth is not worth another download.
-	saves := func(rest, of []model.File) bool { return bytesOf(of)-bytesOf(rest) > bytesOf(of)/20 }
+	saves := func(rest, of []model.File) bool { return isWorthSaving(bytesOf(of)-bytesOf(rest), bytesOf(of)) }
 	saved := func(rest []model.File) string { return units.BytesSize(float64(bytesOf(packed) - bytesOf(rest))) }
-	pipeline := v.sizes["model_index.json"] > 0 && slices.ContainsFunc(slices.Collect(maps.Keys(v.sets)), denoiser.MatchString)
+	pipeline := v.sizes[pipelineList] > 0 && slices.ContainsFunc(slices.Collect(maps.Keys(v.sets)), denoiser.MatchString)
 	inFolder, whole := v.layout(pipeline)
 	for _, want := range whole {
 		excludes := v.excludesFor(func(set string) bool {
