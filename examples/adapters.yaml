@@ -15,7 +15,7 @@ spec:
     spec:
       containers:
       - name: vllm
-        image: vllm/vllm-openai
+        image: vllm/vllm-openai:v0.36.0
         command: [vllm, serve]
         args: [Qwen/Qwen3-8B, --served-model-name=qwen3-8b, --enable-lora, --max-lora-rank=64]
         env:

@@ -16,7 +16,7 @@ spec:
       enableServiceLinks: false # a Service called vllm would set VLLM_PORT
       containers:
       - name: server
-        image: vllm/vllm-openai-cpu
+        image: vllm/vllm-openai-cpu:v0.36.0
         args: [HuggingFaceTB/SmolLM2-135M-Instruct, --enforce-eager, --dtype=float32, --max-model-len=256]
         env:
         - {name: VLLM_CPU_KVCACHE_SPACE, value: "1"} # in GiB

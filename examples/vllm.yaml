@@ -16,8 +16,8 @@ spec:
       enableServiceLinks: false # a Service called vllm would set VLLM_PORT
       containers:
       - name: server
-        image: vllm/vllm-openai
-        args: [--model=Qwen/Qwen3-8B, --max-model-len=8192] # the full context needs more GPU memory
+        image: vllm/vllm-openai:v0.36.0
+        args: [Qwen/Qwen3-8B, --max-model-len=8192] # the full context needs more GPU memory
         ports:
         - containerPort: 8000
         readinessProbe:

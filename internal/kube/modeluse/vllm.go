@@ -15,7 +15,8 @@ const vllmModule = "vllm.entrypoints.openai.api_server"
 
 var (
 	vllmCommand = regexp.MustCompile(`\bvllm\s+serve\b|` + regexp.QuoteMeta(vllmModule))
-	// vllmImage matches the images whose entry point is known to be the server alone.
+	// vllmImage matches the images whose entry point is known to be the server alone. It is "vllm serve" in vLLM's
+	// docker/Dockerfile, and was vllmModule in earlier releases.
 	vllmImage  = regexp.MustCompile(`(^|/)vllm/vllm-openai(-\w+)?([:@]|$)`)
 	servedName = regexp.MustCompile(`--served\b|--served_`) // the parser takes abbreviations
 	// rayCommand matches the commands that KubeRay writes. They often run in vLLM's image.
