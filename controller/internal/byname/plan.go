@@ -199,7 +199,8 @@ func (p *planner) serve(r *request) note {
 	fails := md.Status.Digest == "" && failure(md) != nil
 	if source := &md.Spec.ModelSource; fails || r.Secret != "" && !r.secrets[sources.SecretName(source)] {
 		want := p.specOf(r.Model).ModelSource
-		if want.AllowIncomplete = source.AllowIncomplete; !equality.Semantic.DeepEqual(&want, source) {
+		want.AllowIncomplete = want.AllowIncomplete || source.AllowIncomplete // a person may have set it
+		if !equality.Semantic.DeepEqual(&want, source) {
 			*source = want
 			return note{}
 		}

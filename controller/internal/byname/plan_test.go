@@ -257,3 +257,29 @@ func TestRegistryChanges(t *testing.T) {
 		}
 	}
 }
+
+// TestAllowIncomplete: only the Pods with the option get a model that may be incomplete.
+func TestAllowIncomplete(t *testing.T) {
+	n := newTeam(t)
+	check := func(want ...bool) {
+		t.Helper()
+		n.settle(0, len(want))
+		for i, md := range n.models {
+			if md.Spec.ModelSource.AllowIncomplete != want[i] || !modeluse.IsGenerated(&md) {
+				t.Fatalf("%s: %+v", md.Name, md.Spec)
+			}
+		}
+	}
+	n.admit("hf://o/a", "hf://o/a allowIncomplete=true", "hf://o/a allowIncomplete=false")
+	check(false, true)
+	if n.models[0].Spec.ModelVersion == n.models[1].Spec.ModelVersion {
+		t.Error("both have the same tag")
+	}
+	for i := range n.models {
+		n.models[i].Status.Conditions = sourceFails
+		n.models[i].Spec.ModelSource.AllowIncomplete = false
+	}
+	check(false, true)
+	n.models[0].Spec.ModelSource.AllowIncomplete = true // by a person
+	check(true, true)
+}

@@ -54,6 +54,9 @@ type Model struct {
 	Weights string
 	// Quantization chooses among GGUF files. It is in upper case.
 	Quantization string
+	// AllowIncomplete lets the hub pack files that look incomplete. It is part of the model's name, so that a Pod without it
+	// never gets such files.
+	AllowIncomplete bool
 	// Online lets the client of a model hub send requests, and Offline forbids that. Without both, admission decides.
 	Online, Offline bool
 	// Variable gets the path of the files. "" means SHOAL_MODEL, or SHOAL_MODEL_2 for the second model, and so on.
@@ -63,6 +66,9 @@ type Model struct {
 	// Containers get the model. None means all.
 	Containers []string
 }
+
+// allowIncomplete is the option for Model.AllowIncomplete. It has the name of the API's field.
+const allowIncomplete = "allowIncomplete"
 
 const azureDomain = ".blob.core.windows.net"
 
@@ -91,6 +97,9 @@ func (m Model) String() string {
 	add("exclude", m.Exclude...)
 	add("weights", m.Weights)
 	add("quantization", m.Quantization)
+	if m.AllowIncomplete {
+		add(allowIncomplete, "true")
+	}
 	if m.Online || m.Offline {
 		add("online", strconv.FormatBool(m.Online))
 	}
@@ -142,7 +151,9 @@ func IsGenerated(md *v1alpha1.ModelDistribution) bool {
 // if m names none. It may be "".
 func (m Model) Spec(cluster, mirror string) v1alpha1.ModelDistributionSpec {
 	clusters := &v1alpha1.ClusterTargets{Names: []v1alpha1.ClusterName{v1alpha1.ClusterName(cluster)}}
-	s := v1alpha1.ModelSource{Include: globs(m.Include), Exclude: globs(m.Exclude), Quantization: m.Quantization}
+	s := v1alpha1.ModelSource{
+		Include: globs(m.Include), Exclude: globs(m.Exclude), Quantization: m.Quantization, AllowIncomplete: m.AllowIncomplete,
+	}
 	if m.Weights == OneCopy {
 		s.Weights = v1alpha1.WeightsOne
 	}

@@ -151,6 +151,7 @@ func parseSource(word string) (Model, error) {
 // options returns the options that a kind of source takes: those with one value, and those with a list.
 func (m *Model) options() (single map[string]*string, lists map[string]*[]string) {
 	single = map[string]*string{"secret": &m.Secret, "env": &m.Variable, "path": &m.Path}
+	single[allowIncomplete] = new(string) // see setOption
 	lists = map[string]*[]string{"container": &m.Containers}
 	if m.Kind != Image {
 		single["endpoint"], lists["include"], lists["exclude"] = &m.Endpoint, &m.Include, &m.Exclude
@@ -179,6 +180,10 @@ func (m *Model) setOption(name, value string) error {
 	case name == "online":
 		if m.Online, m.Offline = strings.EqualFold(value, "true"), strings.EqualFold(value, "false"); !m.Online && !m.Offline {
 			return errors.New("the option online is neither true nor false")
+		}
+	case name == allowIncomplete:
+		if m.AllowIncomplete = strings.EqualFold(value, "true"); !m.AllowIncomplete && !strings.EqualFold(value, "false") {
+			return fmt.Errorf("the option %s is neither true nor false", name)
 		}
 	case lists[name] != nil:
 		*lists[name] = append(*lists[name], value)

@@ -35,6 +35,10 @@ var spellings = map[string][]string{
 
 	"hf://a/b@v1 weights=one quantization=Q4_K_M online=true": {"hf://a/b:q4_k_m@v1 online=True weights=One"},
 
+	"hf://a/b allowIncomplete=true\noci://r.example/a:v1 allowIncomplete=true\nhf://c/d": {
+		"hf://a/b allowIncomplete = 'True', oci://r.example/a:v1 allowIncomplete=true hf://c/d allowIncomplete=false",
+	},
+
 	"hf://a/b path=/mnt/models": {"hf://a/b path = '/mnt/models/'", "hf://a/b,path=/mnt//models\r\n"},
 
 	"hf://a/b quantization=Q8_0": {"hf.co/a/b:Q8_0", "https://huggingface.co/a/b:q8_0", "hf://models/a/b:Q8_0"},
@@ -82,9 +86,10 @@ func TestMistakes(t *testing.T) {
 		"hf://a/b:Q4:K":                          "OWNER/NAME:QUANTIZATION",
 		"hf://a/b@x/../y":                        "revision",
 		"https://huggingface.co/datasets/a/b":    "not that of a model",
-		"hf://a/b token=PASSWORD":                `no option "token", only container, endpoint, env, exclude, include, online, path, quantization, secret, weights`,
+		"hf://a/b token=PASSWORD":                `no option "token", only allowIncomplete, container, endpoint, env, exclude, include, online, path, quantization, secret, weights`,
 		"hf://a/b secret=hf_PASSWORD":            "name of a Secret",
 		"hf://a/b secret=a secret=b":             "two values",
+		"hf://a/b allowIncomplete=yes":           "neither true nor false",
 		"hf://a/b secret=":                       "no value",
 		"hf://a/b include= hf://c/d":             "pattern",
 		"hf://a/b include=*.{json,bin}":          "pattern",
@@ -129,6 +134,8 @@ func TestClaimNames(t *testing.T) {
 		"hf://Qwen/Qwen3-0.6B":                                   "use-qwen3-0-6b-fe62ee7991c9d146",
 		"hf://Qwen/Qwen3-0.6B@main secret=a env=B container=c":   "use-qwen3-0-6b-fe62ee7991c9d146",
 		"hf://Qwen/Qwen3-0.6B path=/mnt/models":                  "use-qwen3-0-6b-fe62ee7991c9d146",
+		"hf://Qwen/Qwen3-0.6B allowIncomplete=false":             "use-qwen3-0-6b-fe62ee7991c9d146",
+		"hf://Qwen/Qwen3-0.6B allowIncomplete=true":              "use-qwen3-0-6b-aec5440f090a7b6b",
 		"hf://models/Qwen/Qwen3-0.6B":                            "use-qwen3-0-6b-fe62ee7991c9d146",
 		"hf://models/b":                                          "use-b-788eaa9ac6655ec8",
 		"hf://a/b@c/d":                                           "use-b-0aa3e2a07fa10348",
