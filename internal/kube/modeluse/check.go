@@ -45,6 +45,7 @@ var (
 	variableRule  = rule{"variable", 128, whole(`[A-Za-z_]\w*`), "use letters, digits and '_'"}
 	containerRule = rule{"container", 63, whole(dnsLabel), "give the name of one of the Pod's containers"}
 	folderRule    = rule{"option path", 512, whole(`(/[\pL\pN_.@+-]+)+`), "give an absolute folder such as /mnt/models"}
+	subfolderRule = rule{"subfolder", 512, whole(`[\pL\pN_.@+-]+(/[\pL\pN_.@+-]+)*`), "give a folder of the model, such as split_files/vae"}
 	weightsRule   = rule{"option weights", 64, whole(OneCopy + `|` + AllCopies), "write weights=one or weights=all"}
 	quantRule     = rule{"quantization", 64, whole(`[A-Z0-9]([A-Z0-9_.-]*[A-Z0-9])?`), "give one such as Q4_K_M"}
 	patternRule   = rule{
@@ -99,11 +100,17 @@ func (m Model) check() error {
 	if reservedFolder.MatchString(m.Path) {
 		return fmt.Errorf("the path %.100q is reserved: give another folder, such as /mnt/models", m.Path)
 	}
+	if m.Subfolder != "" && m.Path == "" {
+		return errors.New("the option subfolder needs a place: add path=FOLDER")
+	}
+	if strings.Contains(m.Subfolder, "..") {
+		return errors.New("the subfolder has '..': give a folder of the model, such as split_files/vae")
+	}
 	return cmp.Or(
 		m.checkName(), revisionRule.checkOptional(m.Revision), regionRule.checkOptional(m.Region),
 		endpointRule.checkOptional(m.Endpoint), secretRule.checkOptional(m.Secret), variableRule.checkOptional(m.Variable),
 		weightsRule.checkOptional(m.Weights), quantRule.checkOptional(m.Quantization), folderRule.checkOptional(m.Path),
-		patternRule.check(m.Include...), patternRule.check(m.Exclude...), containerRule.check(m.Containers...),
+		subfolderRule.checkOptional(m.Subfolder), patternRule.check(m.Include...), patternRule.check(m.Exclude...), containerRule.check(m.Containers...),
 	)
 }
 

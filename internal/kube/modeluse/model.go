@@ -63,6 +63,8 @@ type Model struct {
 	Variable string
 	// Path is the folder in which a program expects the files, or "".
 	Path string
+	// Subfolder is the folder of the model that appears at Path, or "" for the whole model.
+	Subfolder string
 	// Containers get the model. None means all.
 	Containers []string
 }
@@ -106,13 +108,15 @@ func (m Model) String() string {
 	add("secret", m.Secret)
 	add("env", m.Variable)
 	add("path", m.Path)
+	add("subfolder", m.Subfolder)
 	add("container", m.Containers...)
 	return strings.Join(words, " ")
 }
 
 // id is the same for entries that name the same files. Running Pods have it in their volumes, so it must never change.
 func (m Model) id() string {
-	m.Secret, m.Variable, m.Path, m.Containers, m.Online, m.Offline = "", "", "", nil, false, false
+	m.Secret, m.Variable, m.Path, m.Subfolder = "", "", "", ""
+	m.Containers, m.Online, m.Offline = nil, false, false
 	if m.Weights == AllCopies {
 		m.Weights = ""
 	}

@@ -1,6 +1,7 @@
 package modeluse
 
 import (
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -28,7 +29,7 @@ func (p *program) useOfModelScope(m Model) useOfName {
 	isOfflineVLLM := p.mayRunVLLM() && p.isOffline()
 	engineStaysLocal := p.mayRunSGLang() || isOfflineVLLM
 	hasPath := slices.ContainsFunc(p.VolumeMounts, func(v corev1.VolumeMount) bool { // by the option, or for KServe
-		return v.Name == m.ClaimName() && v.SubPath == m.files() && !RepeatsCache(v)
+		return v.Name == m.ClaimName() && v.SubPath == path.Join(m.files(), m.Subfolder) && !RepeatsCache(v)
 	})
 	switch {
 	case strings.Contains(p.line, "local_files_only=True"):

@@ -38,7 +38,7 @@ func (c *container) mountAtPath(m Model) error {
 	if err := c.checkMountsInside(m.Path); err != nil {
 		return err
 	}
-	return c.mount(m.Path, m.files())
+	return c.mount(m.Path, path.Join(m.files(), m.Subfolder))
 }
 
 // checkMountsInside returns an error if a container could not start with a model at folder: the
@@ -69,7 +69,7 @@ func below(folder, name string) (rest string, ok bool) {
 func (c *container) mount(at, subPath string) error {
 	around := c.mountAround(at)
 	switch taken := around.MountPath == at; {
-	case taken && around.Name == c.volume:
+	case taken && around.Name == c.volume && around.SubPath == subPath:
 		return nil
 	case taken && IsClaimName(around.Name):
 		return fmt.Errorf("%s can show the model only once: join the two entries, or give each its own container or path", at)

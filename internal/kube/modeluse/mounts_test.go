@@ -25,6 +25,11 @@ volumes: [{name: empty, emptyDir: {}}, {name: own, persistentVolumeClaim: {claim
 		"two commits":  {atM + " hf://a/b@v1 path=/n hf://a/b@v2", "", "/m<-|/n<-", anyWarning},
 		"a neighbor":   {atM, "{name: own, mountPath: /m2}", "/m<-", anyWarning},
 
+		"a subfolder":      {atM + " subfolder=x/vae", "", "/m<-models--a--b/files/x/vae\n|SHOAL_MODEL=/m\n", anyWarning},
+		"of a bucket":      {"s3://models/a path=/m subfolder=x", "", "/m<-x\n", anyWarning},
+		"two subfolders":   {atM + " subfolder=x hf://a/b path=/n subfolder=y", "", "/m<-models--a--b/files/x\n|/n<-models--a--b/files/y\n", anyWarning},
+		"both at one path": {atM + " subfolder=x " + atM + " subfolder=y", "", "only once", "<-"},
+
 		"an emptyDir":      {atM, "{name: empty, mountPath: /m/}", "/m<-models|instead of its volume empty", "in empty"},
 		"a claim":          {atM, "{name: own, mountPath: /m}", "the volume own is mounted at /m", "<-"},
 		"inside a claim":   {atM + "/x", "{name: own, mountPath: /m}", "/m/x<-|hides what its volume own", ""},

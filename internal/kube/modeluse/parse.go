@@ -103,6 +103,9 @@ func parseEntry(words []string) (Model, error) {
 	if m.Path != "" && !dotFolder.MatchString(m.Path) {
 		m.Path = path.Clean(m.Path)
 	}
+	if m.Subfolder != "" && !dotFolder.MatchString(m.Subfolder) {
+		m.Subfolder = strings.TrimPrefix(path.Clean("/"+m.Subfolder), "/")
+	}
 	for _, list := range []*[]string{&m.Include, &m.Exclude, &m.Containers} {
 		slices.Sort(*list)
 		*list = slices.Compact(*list)
@@ -150,7 +153,7 @@ func parseSource(word string) (Model, error) {
 
 // options returns the options that a kind of source takes: those with one value, and those with a list.
 func (m *Model) options() (single map[string]*string, lists map[string]*[]string) {
-	single = map[string]*string{"secret": &m.Secret, "env": &m.Variable, "path": &m.Path}
+	single = map[string]*string{"secret": &m.Secret, "env": &m.Variable, "path": &m.Path, "subfolder": &m.Subfolder}
 	single[allowIncomplete] = new(string) // see setOption
 	lists = map[string]*[]string{"container": &m.Containers}
 	if m.Kind != Image {

@@ -41,6 +41,8 @@ var spellings = map[string][]string{
 
 	"hf://a/b path=/mnt/models": {"hf://a/b path = '/mnt/models/'", "hf://a/b,path=/mnt//models\r\n"},
 
+	"hf://a/b path=/m subfolder=x/vae": {"hf://a/b subfolder='/x//vae/' path=/m"},
+
 	"hf://a/b quantization=Q8_0": {"hf.co/a/b:Q8_0", "https://huggingface.co/a/b:q8_0", "hf://models/a/b:Q8_0"},
 
 	"hf://a/b include=q/w.gguf": {
@@ -86,7 +88,7 @@ func TestMistakes(t *testing.T) {
 		"hf://a/b:Q4:K":                          "OWNER/NAME:QUANTIZATION",
 		"hf://a/b@x/../y":                        "revision",
 		"https://huggingface.co/datasets/a/b":    "not that of a model",
-		"hf://a/b token=PASSWORD":                `no option "token", only allowIncomplete, container, endpoint, env, exclude, include, online, path, quantization, secret, weights`,
+		"hf://a/b token=PASSWORD":                `no option "token", only allowIncomplete, container, endpoint, env, exclude, include, online, path, quantization, secret, subfolder, weights`,
 		"hf://a/b secret=hf_PASSWORD":            "name of a Secret",
 		"hf://a/b secret=a secret=b":             "two values",
 		"hf://a/b allowIncomplete=yes":           "neither true nor false",
@@ -99,6 +101,10 @@ func TestMistakes(t *testing.T) {
 		"hf://a/b path=/mnt/../etc":              "'..'",
 		"hf://a/b path=/shoal/huggingface":       "reserved",
 		"hf://a/b path=//usr/":                   "reserved",
+		"hf://a/b subfolder=x":                   "add path=FOLDER",
+		"hf://a/b path=/m subfolder=x/../..":     "'..'",
+		"hf://a/b path=/m subfolder=a..b":        "'..'",
+		"hf://a/b path=/m subfolder=$(A)":        "a folder of the model",
 		"hf://a/b env=A-B":                       "variable",
 		"hf://a/b endpoint=https://a:PASSWORD@b": "without login",
 		"hf://a:PASSWORD@b/c":                    "':'",
@@ -136,6 +142,7 @@ func TestClaimNames(t *testing.T) {
 		"hf://Qwen/Qwen3-0.6B path=/mnt/models":                  "use-qwen3-0-6b-fe62ee7991c9d146",
 		"hf://Qwen/Qwen3-0.6B allowIncomplete=false":             "use-qwen3-0-6b-fe62ee7991c9d146",
 		"hf://Qwen/Qwen3-0.6B allowIncomplete=true":              "use-qwen3-0-6b-aec5440f090a7b6b",
+		"hf://Qwen/Qwen3-0.6B path=/m subfolder=a":               "use-qwen3-0-6b-fe62ee7991c9d146",
 		"hf://models/Qwen/Qwen3-0.6B":                            "use-qwen3-0-6b-fe62ee7991c9d146",
 		"hf://models/b":                                          "use-b-788eaa9ac6655ec8",
 		"hf://a/b@c/d":                                           "use-b-0aa3e2a07fa10348",
