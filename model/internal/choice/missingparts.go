@@ -36,6 +36,9 @@ func (v *inventory) findMissingParts(ctx context.Context, isUnverifiedCopy bool)
 		if err != nil {
 			return Gaps{}, fmt.Errorf("read %q: %w", list, err)
 		}
+		if v.sizes[list] == 0 {
+			gaps.Warnings = append(gaps.Warnings, Names([]string{list})+" is empty: download it again")
+		}
 		if text == nil {
 			continue
 		}

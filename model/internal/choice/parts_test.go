@@ -102,6 +102,7 @@ func TestOtherListsOfParts(t *testing.T) {
 		"outside the model":   {pipeline, with(`"../a": ["diffusers", "Model"]`), whole, ""},
 		"a byte order mark":   {pipeline, "\ufeff" + pipelineText, onlyItsConfig, "refused: transformer"},
 		"cut off":             {pipeline, pipelineText[:100], onlyItsConfig, "warning: no valid list"},
+		"empty":               {pipeline, "", onlyItsConfig, "warning: is empty"},
 		"in a subfolder":      {"b/" + pipeline, with(`"a": 1`), whole + "b/vae/config.json", "warning: b/model_index.json lists the part b/vae"},
 
 		"modular": {modular, `{"vae": ["diffusers", "Model", {"repo": "/out", "subfolder": "v"}]}`, whole, "warning: the part v,"},
