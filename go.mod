@@ -77,6 +77,7 @@ require (
 	k8s.io/kubelet v0.37.3
 	k8s.io/streaming v0.37.3
 	mvdan.cc/sh/v3 v3.15.0
+	lukechampine.com/blake3 v1.5.2
 	oras.land/oras-go/v2 v2.7.1
 	sigs.k8s.io/cli-utils v0.37.2
 	sigs.k8s.io/controller-runtime v0.25.3
@@ -296,7 +297,6 @@ require (
 	k8s.io/component-base v0.37.3 // indirect
 	k8s.io/kube-openapi v0.0.0-20260721132016-d427ff9ee9ad // indirect
 	k8s.io/utils v0.0.0-20260626114624-be93311217bd // indirect
-	lukechampine.com/blake3 v1.1.6 // indirect
 	sigs.k8s.io/json v0.0.0-20250730193827-2d320260d730 // indirect
 	sigs.k8s.io/randfill v1.0.0 // indirect
 	sigs.k8s.io/structured-merge-diff/v6 v6.4.2 // indirect
