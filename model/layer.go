@@ -124,8 +124,9 @@ type File struct {
 	Size int64
 	// Checksum is the source's checksum of the content, or "" if it has none. These kinds are
 	// compared with the content while the file is read: "sha256:HEX", "crc64-ecma:DECIMAL",
-	// "crc64-nvme:DECIMAL", "crc32c:HEX", "crc32:HEX", "md5:HEX", and "git-blob:HEX", which is
-	// git's hash of a file. Any other "KIND:VALUE" only tells versions of the file apart.
+	// "crc64-nvme:DECIMAL", "crc32c:HEX", "crc32:HEX", "md5:HEX", "sha1:HEX", "xet:HEX", and
+	// "git-blob:HEX", which is git's hash of a file or of its LFS pointer. Any other "KIND:VALUE"
+	// only tells versions of the file apart.
 	Checksum string
 	// Revision changes with the content, for example an ETag, or the file's time and inode. An interrupted upload is
 	// resumed only if Revision is unchanged. If Revision is empty, Checksum is compared instead. If both are empty, the

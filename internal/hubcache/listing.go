@@ -50,6 +50,14 @@ func (f Listed) Pointer() string {
 	return fmt.Sprintf("version https://git-lfs.github.com/spec/v1\noid sha256:%s\nsize %d\n", f.SHA256, f.Size)
 }
 
+// PointerHash returns git's hash of the Pointer of a file. like is as for NewBlobHash. sum is the file's sha256 in hex.
+func PointerHash(like, sum string, size int64) string {
+	pointer := Listed{SHA256: sum, Size: size}.Pointer()
+	h := NewBlobHash(like, int64(len(pointer)))
+	h.Write([]byte(pointer))
+	return fmt.Sprintf("%x", h.Sum(nil))
+}
+
 // ParseListing reads the file at Hub.Listing.
 func ParseListing(text []byte) (Listing, error) {
 	var l Listing
@@ -74,10 +82,7 @@ func (c Cache) listing(hub Hub, files []File) string {
 			entry.BlobID = sum.GitBlob
 		case sum.SHA256 != "":
 			entry.SHA256, entry.LFSSize = sum.SHA256, &f.Size
-			pointer := entry.Pointer()
-			h := NewBlobHash(c.Commit, int64(len(pointer)))
-			h.Write([]byte(pointer))
-			entry.BlobID = fmt.Sprintf("%x", h.Sum(nil))
+			entry.BlobID = PointerHash(c.Commit, sum.SHA256, f.Size)
 		}
 		l.Files[f.Path] = entry
 	}

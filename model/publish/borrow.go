@@ -29,7 +29,7 @@ type Lenders []Lender
 
 // layerWith returns a layer that claims to have these files.
 func (all Lenders) layerWith(files []model.File) (lentLayer, bool) {
-	if slices.ContainsFunc(files, lacksHash) {
+	if slices.ContainsFunc(files, LacksHash) {
 		return lentLayer{}, false
 	}
 	for _, l := range all {
@@ -98,9 +98,10 @@ func (l Lender) Open(ctx context.Context, path string, offset int64) (io.ReadClo
 	return nil, errors.New("the image has no such file")
 }
 
-// lacksHash reports whether other content could be made to fit a file's checksum, as with a CRC.
-func lacksHash(f model.File) bool {
-	return !strings.HasPrefix(f.Checksum, "sha256:") && !strings.HasPrefix(f.Checksum, "git-blob:")
+// LacksHash reports whether other content could be made to fit a file's checksum, as with a CRC.
+func LacksHash(f model.File) bool {
+	kind, _, _ := strings.Cut(f.Checksum, ":")
+	return !slices.Contains([]string{"sha256", "git-blob", "sha1", "xet"}, kind)
 }
 
 // lentLayer is a layer of a Lender.

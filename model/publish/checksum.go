@@ -2,17 +2,21 @@ package publish
 
 import (
 	"crypto/md5"
+	"crypto/sha1"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"hash"
 	"hash/crc32"
 	"hash/crc64"
+	"io"
 	"strings"
 
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/xethash"
 	"github.com/shoal-project/shoal/model"
 )
 
@@ -41,11 +45,12 @@ type contentHash struct {
 	other  hash.Hash // nil if the source's checksum is a sha256, or of an unknown kind
 	scheme string
 	want   string
+	size   int64
 }
 
 // newContentHash returns a contentHash for a file of size bytes. checksum is as in model.File.
 func newContentHash(checksum string, size int64) *contentHash {
-	c := &contentHash{sha256: sha256.New()}
+	c := &contentHash{sha256: sha256.New(), size: size}
 	c.scheme, c.want, _ = strings.Cut(checksum, ":")
 	switch c.scheme {
 	case "crc64-ecma":
@@ -58,6 +63,10 @@ func newContentHash(checksum string, size int64) *contentHash {
 		c.other = crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	case "md5":
 		c.other = md5.New()
+	case "sha1":
+		c.other = sha1.New()
+	case "xet":
+		c.other = new(xethash.Hash)
 	case "git-blob":
 		c.other = hubcache.NewBlobHash(c.want, size)
 	}
@@ -87,10 +96,31 @@ func (c *contentHash) verifyChecksum() (digest.Digest, error) {
 	default:
 		got = hex.EncodeToString(h.Sum(nil))
 	}
-	if !strings.EqualFold(got, c.want) {
+	if !strings.EqualFold(got, c.want) && !c.namesSHA256(sum) {
 		return sum, &ChecksumError{Scheme: c.scheme, Want: c.want, Got: got}
 	}
 	return sum, nil
+}
+
+// namesSHA256 reports whether the checksum stands for a sha256, although its kind is another. CSGHub gives
+// git's hash of a large file's pointer where Hugging Face has that of a small file, and the sha256 as
+// X-Xet-Hash (OpenCSGs/csghub-server, HeadSDKDownload).
+func (c *contentHash) namesSHA256(sum digest.Digest) bool {
+	isOfPointer := c.scheme == "git-blob" && c.want == hubcache.PointerHash(c.want, sum.Encoded(), c.size)
+	return isOfPointer || c.want == sum.Encoded()
+}
+
+// VerifyFile reads the content of f, and returns its sha256. The error may be a *ChecksumError without Source.
+func VerifyFile(f model.File, content io.Reader) (digest.Digest, error) {
+	h := newContentHash(f.Checksum, f.Size)
+	if _, err := io.CopyN(h, content, f.Size); err != nil {
+		return "", err
+	}
+	sum, err := h.verifyChecksum()
+	if wrong, ok := errors.AsType[*ChecksumError](err); ok {
+		wrong.Path = f.Path
+	}
+	return sum, err
 }
 
 // sameContent reports whether a file of the source is certainly the same as a file in an image.

@@ -131,7 +131,7 @@ func (c Content) doubtful(files []model.File) (left []listedFile, _ error) {
 
 // followsFromBytes reports whether equal files have equal checksums of this kind, unlike ETags.
 func followsFromBytes(kind string) bool {
-	return strings.HasPrefix(kind, "crc") || kind == "md5" || kind == "git-blob"
+	return strings.HasPrefix(kind, "crc") || slices.Contains([]string{"md5", "sha1", "git-blob", "xet"}, kind)
 }
 
 func otherFile(f model.File) error { return fmt.Errorf("%w: %.200q differs", ErrOtherFiles, f.Path) }

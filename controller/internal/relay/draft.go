@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/docker/go-units"
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -107,8 +105,7 @@ func sha256Of(ctx context.Context, source Source, f model.File) (digest.Digest, 
 	if hasSHA256(f) {
 		return digest.Digest(f.Checksum), checkRanges(ctx, source, f)
 	}
-	want, isOfGit := strings.CutPrefix(f.Checksum, "git-blob:")
-	if !isOfGit {
+	if publish.LacksHash(f) {
 		return "", Unsuited(fmt.Sprintf("its source lists no checksum for %.200q", f.Path))
 	}
 	content, err := source.OpenRange(ctx, f.Path, 0, f.Size)
@@ -116,14 +113,7 @@ func sha256Of(ctx context.Context, source Source, f model.File) (digest.Digest, 
 		return "", err
 	}
 	defer content.Close()
-	ofGit, sum := hubcache.NewBlobHash(want, f.Size), digest.SHA256.Digester()
-	if _, err := io.CopyN(io.MultiWriter(ofGit, sum.Hash()), content, f.Size); err != nil {
-		return "", err
-	}
-	if got := fmt.Sprintf("%x", ofGit.Sum(nil)); !strings.EqualFold(got, want) {
-		return "", &publish.ChecksumError{Path: f.Path, Scheme: "git-blob", Want: want, Got: got}
-	}
-	return sum.Digest(), nil
+	return publish.VerifyFile(f, content)
 }
 
 // checkRanges reads the second byte of a file. A source without ranges would send it from its start for each request.
