@@ -35,7 +35,12 @@ func testFiles() map[string][]byte {
 // draftOf returns the draft of a gated model, which a hub with these faults has.
 func draftOf(t *testing.T, kind string, fault func(*http.Request) faults.Fault) (*modelhubtest.Server, *Draft, error) {
 	t.Helper()
-	hub := modelhubtest.Start(modelhubtest.Config{Faults: fault})
+	return draftAt(t, kind, modelhubtest.Config{Faults: fault})
+}
+
+func draftAt(t *testing.T, kind string, server modelhubtest.Config) (*modelhubtest.Server, *Draft, error) {
+	t.Helper()
+	hub := modelhubtest.Start(server)
 	t.Cleanup(hub.Close)
 	hub.Commit(gated, testFiles())
 	hub.Restrict(gated, modelhubtest.Gated)
@@ -55,6 +60,20 @@ func draftOf(t *testing.T, kind string, fault func(*http.Request) faults.Fault) 
 	}
 	d, err := NewDraft(t.Context(), "a", source, files)
 	return hub, d, err
+}
+
+// TestDraftsOfOtherServers: any hash gives the same draft. A file without one gives none.
+func TestDraftsOfOtherServers(t *testing.T) {
+	_, want, err := draftOf(t, "Hugging Face", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for server, suits := range map[string]bool{"Xet V2": true, "CSGHub": true, "no tree": true, "SHA-1 as oid": true, "no hashes": false} {
+		_, got, err := draftAt(t, "Hugging Face", modelhubtest.Config{Habits: modelhubtest.OtherServers()[server]})
+		if _, isUnsuited := errors.AsType[Unsuited](err); isUnsuited == suits || suits && (err != nil || got.Digest != want.Digest) {
+			t.Errorf("%s: %+v, %v", server, got, err)
+		}
+	}
 }
 
 // ask sends a request as a role, or without a certificate.

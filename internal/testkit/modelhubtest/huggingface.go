@@ -23,6 +23,7 @@ import (
 //	/api/models/OWNER/NAME/refs
 //	/api/models/MODEL/revision/REVISION
 //	/api/models/MODEL/tree/REVISION[/FOLDER]
+//	/api/models/MODEL/paths-info/REVISION
 //	/MODEL/resolve/REVISION/FILE
 func (s *Server) serveHuggingFace(w *faults.Writer, r *http.Request) {
 	at := strings.TrimPrefix(r.URL.EscapedPath(), "/")
@@ -37,7 +38,10 @@ func (s *Server) serveHuggingFace(w *faults.Writer, r *http.Request) {
 	verbs := map[string]func(*faults.Writer, *http.Request, request){"resolve": s.resolve}
 	at, ok := strings.CutPrefix(at, "api/models/")
 	if ok {
-		verbs = map[string]func(*faults.Writer, *http.Request, request){"revision": s.modelInfo, "tree": s.modelTree, "refs": modelRefs}
+		verbs = map[string]func(*faults.Writer, *http.Request, request){
+			"revision": s.modelInfo, "tree": s.modelTree, "refs": modelRefs, "paths-info": s.pathsInfo,
+		}
+		delete(verbs, s.cfg.Habits.LacksRoute)
 		switch slashes := strings.Count(at, "/"); {
 		case slashes == 1:
 			at += "/revision/main"
@@ -120,6 +124,13 @@ func modelRefs(w *faults.Writer, _ *http.Request, req request) {
 }
 
 func (s *Server) modelInfo(w *faults.Writer, r *http.Request, req request) {
+	if s.cfg.Habits.RefusesExpand && r.URL.Query().Has("expand") {
+		w.WriteHeader(http.StatusNotFound)
+		return
+	}
+	if named := s.cfg.Habits.NamedCommit; named != "" {
+		req.commit = named
+	}
 	answer := map[string]any{"_id": "621ffdc036468d709f17434d", "id": req.model, "sha": req.commit}
 	if !r.URL.Query().Has("expand") {
 		siblings := []map[string]string{}
@@ -142,15 +153,9 @@ func (s *Server) modelTree(w *faults.Writer, r *http.Request, req request) {
 			entries = append(entries, map[string]any{"type": "directory", "oid": gitHash(req.commit, "tree", []byte(p)), "size": 0, "path": p})
 			continue
 		}
-		inGit := e.content
-		if isLarge(p) { // git has only a pointer to it
-			inGit = []byte(e.sha256)
+		if !s.cfg.Habits.NotRecursive || !strings.Contains(p, "/") {
+			entries = append(entries, s.treeEntry(req.commit, p, e))
 		}
-		item := map[string]any{"type": "file", "oid": gitHash(req.commit, "blob", inGit), "size": e.size, "path": p}
-		if isLarge(p) {
-			item["lfs"] = map[string]any{"oid": e.sha256, "size": e.size, "pointerSize": 135}
-		}
-		entries = append(entries, item)
 	}
 	if req.file != "" && entries == nil {
 		refuseHF(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
@@ -164,6 +169,18 @@ func (s *Server) modelTree(w *faults.Writer, r *http.Request, req request) {
 		w.Header().Set("Link", fmt.Sprintf(`<http://%s%s?%s>; rel="next"`, r.Host, r.URL.EscapedPath(), q.Encode()))
 	}
 	answerJSON(w, http.StatusOK, append([]map[string]any{}, entries[min(from, to):to]...))
+}
+
+// pathsInfo describes the files that a form names. Olah asks for it before each download.
+func (s *Server) pathsInfo(w *faults.Writer, r *http.Request, req request) {
+	_ = r.ParseForm() // a wrong form names no files
+	entries := []map[string]any{}
+	for _, p := range r.Form["paths"] {
+		if e, ok := req.files[p]; ok {
+			entries = append(entries, s.treeEntry(req.commit, p, e))
+		}
+	}
+	answerJSON(w, http.StatusOK, entries)
 }
 
 // withFolders returns the paths of all files and their folders.
@@ -193,9 +210,16 @@ func (s *Server) resolve(w *faults.Writer, r *http.Request, req request) {
 	switch {
 	case !ok:
 		refuseHF(w, http.StatusNotFound, "EntryNotFound", "Entry not found")
+	case s.cfg.Habits.ETag != nil:
+		s.sendDirectly(w, r, req, e)
 	case isLarge(req.file):
 		w.Header().Set("X-Linked-Size", strconv.FormatInt(e.size, 10))
-		w.Header().Set("X-Linked-Etag", `"`+e.sha256+`"`)
+		if s.cfg.Habits.XetV2 {
+			w.Header().Set("X-Linked-Etag", `"`+e.xetHash()+`"`)
+			w.Header().Set("X-Xet-Hash", e.xetHash())
+		} else {
+			w.Header().Set("X-Linked-Etag", `"`+e.sha256+`"`)
+		}
 		// As for Xet files, a URL that was requested with a range is signed for that range.
 		only := "&range=" + url.QueryEscape(r.Header.Get("Range"))
 		http.Redirect(w, r, s.storageURL(req.model, req.commit, req.file)+only, http.StatusFound)

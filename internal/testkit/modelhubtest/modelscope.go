@@ -39,6 +39,9 @@ func (s *Server) serveModelScope(w *faults.Writer, r *http.Request) {
 		refuseMS(w, http.StatusNotFound, 10010205001, "模型不存在")
 	case access == Refused || access == Gated && !authorized(r):
 		refuseMS(w, http.StatusForbidden, 10010205003, "无权访问该模型")
+	case !found && isList: // neutree-ai/neutree, pull 555
+		nothing := map[string]any{"Files": nil, "LatestCommitter": nil}
+		answerJSON(w, http.StatusOK, map[string]any{"Code": 200, "Message": "success", "Success": true, "Data": nothing})
 	case !found:
 		refuseMS(w, http.StatusNotFound, 10010205013, "revision not found")
 	case isList:

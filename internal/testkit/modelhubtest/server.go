@@ -35,6 +35,8 @@ type Config struct {
 	Listen func() net.Listener
 	// Faults returns the fault of a request. It is called by many goroutines. nil means no faults.
 	Faults func(*http.Request) faults.Fault
+	// Habits make Hugging Face behave like another server with its API.
+	Habits Habits
 }
 
 // Access says who may read a model.

@@ -27,6 +27,9 @@ type CredentialsError struct{ Reason string }
 // Error implements error.
 func (e *CredentialsError) Error() string { return "credentials of the bucket: " + e.Reason }
 
+// LoginMayHelp reports true, because other credentials may have no such problem.
+func (*CredentialsError) LoginMayHelp() bool { return true }
+
 // String implements fmt.Stringer.
 func (c Credentials) String() string { return "access key " + c.AccessKeyID }
 

@@ -58,6 +58,11 @@ func (e *Error) Unwrap() error { return e.err }
 // MayPass reports whether the store did not answer, failed, or limited the rate.
 func (e *Error) MayPass() bool { return e.temporary }
 
+// LoginMayHelp reports whether the store has refused the credentials, or a request without any.
+func (e *Error) LoginMayHelp() bool {
+	return e.Status == http.StatusUnauthorized || e.Status == http.StatusForbidden
+}
+
 // storeErrors implements remote.Errors.
 type storeErrors struct{ *Source }
 

@@ -30,6 +30,8 @@ type refusal struct {
 	retryAfter string
 	window     time.Duration
 	busy       bool // the status is 429, although the client has requests left
+	// lacksRevision means that the model is there, but not the branch, tag or commit.
+	lacksRevision bool
 	// redirectedTo is the scheme and host of the server that has answered, or "" for the endpoint.
 	// That server has not got the token.
 	redirectedTo string
@@ -47,6 +49,7 @@ func newRefusal(resp *http.Response, host string, raw []byte) *refusal {
 		host: host, status: resp.StatusCode, code: remote.OneLine(resp.Header.Get("X-Error-Code")),
 		requestID: remote.OneLine(resp.Header.Get("X-Request-Id")), retryAfter: resp.Header.Get("Retry-After"),
 	}
+	r.lacksRevision = r.code == "RevisionNotFound"
 	if r.status == http.StatusTooManyRequests {
 		q := parseQuota(resp.Header.Values("RateLimit"))
 		r.busy, r.retryAfter = q.hasRoom, cmp.Or(q.resetAfter, r.retryAfter)
@@ -61,8 +64,18 @@ func newRefusal(resp *http.Response, host string, raw []byte) *refusal {
 	return r
 }
 
-// hubErrors implements remote.Errors.
-type hubErrors struct{ *Source }
+// hubErrors implements remote.Errors for one request.
+type hubErrors struct {
+	*Source
+	request string // method, path and query
+	// commit is set if a list is requested for the commit that the hub has named for the user's revision.
+	commit string
+}
+
+// errorsOf needs the URL before any redirect, because a later one can have a signature.
+func (s *Source) errorsOf(method string, at *url.URL) hubErrors {
+	return hubErrors{Source: s, request: fmt.Sprintf("%s %.300s", method, at.RequestURI())}
+}
 
 // IsTemporary implements remote.Errors.
 func (hubErrors) IsTemporary(err error) (retryAfter string, ok bool) {
@@ -88,13 +101,32 @@ type failure struct {
 	cause error // that of advice, or the error of the connection
 	// temporary is the result of IsTemporary for the last try.
 	temporary bool
-	status    int // of its answer, or 0
+	refused   refusal // its answer, or zero
 }
 
 // IsDenied reports whether a hub has answered that something is not there, or not for this token.
 func IsDenied(err error) bool {
 	f, ok := errors.AsType[*failure](err)
-	return ok && slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound}, f.status)
+	return ok && slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound}, f.refused.status)
+}
+
+// mayLackRoute reports whether a request may have failed only because the server does not know its kind.
+// Some servers then fail with status 500.
+func mayLackRoute(err error) bool {
+	f, ok := errors.AsType[*failure](err)
+	if !ok || f.refused.lacksRevision {
+		return false
+	}
+	return !f.temporary || f.refused.status == http.StatusInternalServerError
+}
+
+// LoginMayHelp reports whether the request may succeed with another token.
+func (f *failure) LoginMayHelp() bool {
+	r := f.refused
+	if r.redirectedTo != "" || r.lacksRevision || errors.Is(f.cause, source.ErrChanged) {
+		return false
+	}
+	return IsDenied(f) || r.status == http.StatusTooManyRequests && !r.busy
 }
 
 // MayPass reports whether the hub did not answer, failed, or limited the rate.
@@ -111,11 +143,11 @@ func (s hubErrors) Explain(path string, tries int, err error) error {
 	f := &failure{cause: err}
 	_, f.temporary = s.IsTemporary(err)
 	advice := err.Error()
-	var about []string
+	about := []string{s.request}
 	address := s.cfg.Endpoint
 	if refused, ok := errors.AsType[*refusal](err); ok {
 		advice, f.cause = s.advice(path, refused)
-		address, f.status = cmp.Or(refused.redirectedTo, address), refused.status
+		address, f.refused = cmp.Or(refused.redirectedTo, address), *refused
 		about = append(about, strings.TrimSpace(fmt.Sprintf("status %d %s", refused.status, refused.code)))
 		if refused.requestID != "" {
 			about = append(about, "request "+refused.requestID)
@@ -133,17 +165,13 @@ func (s hubErrors) Explain(path string, tries int, err error) error {
 	if tries > 1 {
 		about = append(about, fmt.Sprintf("%d tries", tries))
 	}
-	f.text = s.fileName(path) + ": " + advice
-	if len(about) > 0 {
-		f.text += " (" + strings.Join(about, ", ") + ")"
-	}
-	f.text = egress.Mention(f.text, address)
+	f.text = egress.Mention(s.fileName(path)+": "+advice+" ("+strings.Join(about, ", ")+")", address)
 	return f
 }
 
 // advice tells the user in one sentence what to do. The cause is source.ErrChanged if a listed file
 // does not exist any more, and fs.ErrNotExist for a missing model or revision.
-func (s *Source) advice(path string, r *refusal) (text string, cause error) {
+func (s hubErrors) advice(path string, r *refusal) (text string, cause error) {
 	token := s.tokenAdvice(r)
 	missing := r.status == http.StatusNotFound || r.code == "RepoNotFound"
 	toOtherHub := r.redirectedTo != "" && !r.byStorage
@@ -156,17 +184,29 @@ func (s *Source) advice(path string, r *refusal) (text string, cause error) {
 	case r.status == http.StatusTooManyRequests && toOtherHub:
 		return s.hub.name + " limits the rate of requests: try again later, or " + token, nil
 	case r.status == http.StatusTooManyRequests && s.cfg.Token == "":
-		return fmt.Sprintf("%s limits the rate of requests: try again later, or give a token (%s, or the source's secret), which raises the limit", s.hub.name, s.hub.tokenEnv), nil
+		return fmt.Sprintf("%s limits the rate of requests: try again later, or give a token (%s), which raises the limit",
+			s.hub.name, s.placeOf(s.hub.tokenEnv, "secret")), nil
 	case r.status == http.StatusTooManyRequests:
 		return s.hub.name + " limits the rate of requests: try again later", nil
 	case r.byStorage:
 		return fmt.Sprintf("the storage %s refuses: %s", r.host, r.message), nil
 	case r.code == "GatedRepo":
 		return fmt.Sprintf("the model is gated: ask for access at %s/%s, and %s", s.cfg.Endpoint, s.cfg.Model, token), nil
-	case missing && path != "" && !mayBePrivate:
+	case r.lacksRevision && path != "":
 		return "the hub no longer has the commit that was listed: pack the model again", source.ErrChanged
-	case r.code == "RevisionNotFound":
+	case missing && path != "" && !mayBePrivate:
+		return "the hub lacks this file, or no longer has the commit that was listed: pack the model again", source.ErrChanged
+	case r.lacksRevision && s.commit != "": // huggingface_hub, issue 3406
+		return fmt.Sprintf("the hub says that %q is the commit %s, but does not have that, as after a force-push: "+
+			"try again later, or name the present commit as the revision", s.cfg.Revision, s.commit), source.ErrChanged
+	case missing && s.commit != "" && !mayBePrivate:
+		return fmt.Sprintf("the hub knows the model, but does not list the files of its commit %s: "+
+			"try again later, or choose another endpoint", s.commit), nil
+	case r.lacksRevision:
 		text = fmt.Sprintf("the model has no branch, tag or commit %q: choose another revision", s.cfg.Revision)
+		if s.cfg.Revision != s.hub.branch {
+			text += fmt.Sprintf(", such as %s's default branch %q", s.hub.name, s.hub.branch)
+		}
 		if strings.Contains(s.cfg.Revision, "/") { // Hugging Face's client would take the rest for a path
 			text += fmt.Sprintf("; for a folder or file in a revision, write %smodels/%s@REVISION/PATH",
 				s.hub.scheme, s.cfg.Model)
@@ -188,8 +228,8 @@ func (s *Source) tokenAdvice(r *refusal) string {
 	switch {
 	case r.redirectedTo != "":
 		return fmt.Sprintf("use a token with the endpoint %s if you trust it "+
-			"(%s, or the source's endpoint): this endpoint redirects there, and a token stays behind",
-			r.redirectedTo, s.hub.endpointEnv)
+			"(%s): this endpoint redirects there, and a token stays behind",
+			r.redirectedTo, s.placeOf(s.hub.endpointEnv, "endpoint"))
 	case s.login.problem() != "":
 		return "log in first: " + s.login.problem()
 	case s.login.profile != "":
@@ -200,5 +240,13 @@ func (s *Source) tokenAdvice(r *refusal) string {
 	case s.cfg.Token != "":
 		return "check that the token is valid and that its account may read it"
 	}
-	return fmt.Sprintf("give a token of an account that may read it (%s, or the source's secret)", s.hub.tokenEnv)
+	return fmt.Sprintf("give a token of an account that may read it (%s)", s.placeOf(s.hub.tokenEnv, "secret"))
+}
+
+// placeOf says where the user sets something: in a variable, or in a field of a ModelDistribution.
+func (s *Source) placeOf(variable, field string) string {
+	if s.cfg.FromSpec {
+		return "the source's " + field
+	}
+	return variable + ", or the source's " + field
 }

@@ -39,10 +39,10 @@ func TestErrors(t *testing.T) {
 			"ModelScope":   {"there is no such model", "or it is private", "MODELSCOPE_API_TOKEN"},
 		}},
 		"a missing revision": {config: func(c *Config) { c.Revision = "v9" }, want: want{
-			"Hugging Face": {name + "@v9", `no branch, tag or commit "v9"`}, "ModelScope": {name + "@v9", "no such model or revision"},
+			"Hugging Face": {name + "@v9", `no branch, tag or commit "v9"`}, "ModelScope": {name + "@v9", `no branch, tag or commit "v9"`, `"master"`},
 		}},
 		"a path after the revision": {config: func(c *Config) { c.Revision = "main/f" }, want: want{
-			"Hugging Face": {"hf://models/" + name + "@REVISION/PATH"}, "ModelScope": {"no such model or revision"},
+			"Hugging Face": {"hf://models/" + name + "@REVISION/PATH"}, "ModelScope": {"modelscope://models/" + name + "@REVISION/PATH"},
 		}},
 		"a private model":      {config: anybody, access: modelhubtest.Private, want: both("no such model", "or it is private", "give a token")},
 		"a gated model":        {config: anybody, access: modelhubtest.Gated, want: want{"Hugging Face": {"the model is gated: ask for access at http", name + ", and give a token", "GatedRepo"}, "ModelScope": {"access is refused", "give a token"}}},
@@ -55,6 +55,7 @@ func TestErrors(t *testing.T) {
 		"bodies break off":     {part: "/lfs?", fault: faults.Fault{At: 10, Cut: true}, want: both("broke off before its end", "4 tries")},
 		"bodies get stuck":     {config: func(c *Config) { c.Stall = 200 * time.Millisecond }, part: "/lfs?", fault: faults.Fault{At: 10, Wait: make(chan struct{})}, want: both("no byte came for 200ms")},
 		"empty bodies":         {part: "/lfs?", fault: faults.Fault{Status: 200}, want: both("0 bytes are offered of a file that was listed with 5000", "4 tries")},
+		"no answer":            {part: "/api/", fault: faults.Fault{Cut: true}, want: both("4 tries")},
 		"an empty list":        {part: "/api/", fault: faults.Fault{Status: 200}, want: both("broke off before its end")},
 		"nothing chosen":       {config: func(c *Config) { c.Files.Include = []string{"*.gguf"} }, want: both("none of its 1 files", "check include and exclude")},
 	} {
@@ -71,11 +72,19 @@ func TestErrors(t *testing.T) {
 				s := b.open(t, kind, tc.config)
 				_, err := listAndRead(t, s, "f.safetensors")
 				explained(t, err, append(tc.want[kind], s.cfg.Endpoint)...)
+				if _, ofRequest := errors.AsType[*failure](err); ofRequest {
+					explained(t, err, "(GET /")
+				}
 				if errors.Is(err, source.ErrChanged) {
 					t.Errorf("%v is said to be a change", err)
 				}
+				f, _ := errors.AsType[*failure](err)
+				advisesToken := strings.Contains(err.Error(), "token") || tc.fault.Status == http.StatusTooManyRequests
+				if (f != nil && f.LoginMayHelp()) != advisesToken {
+					t.Errorf("%v: LoginMayHelp has to be %t", err, advisesToken)
+				}
 				isOutage := tc.part != "" && tc.fault.Status != http.StatusForbidden
-				if f, ok := errors.AsType[*failure](err); (ok && f.MayPass()) != isOutage {
+				if (f != nil && f.MayPass()) != isOutage {
 					t.Errorf("%v: MayPass has to be %t", err, isOutage)
 				}
 			})
@@ -242,7 +251,7 @@ func FuzzRefusal(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, status int, header, body string) {
 		r := newRefusal(&http.Response{StatusCode: status, Header: http.Header{"X-Error-Code": {header}, "X-Error-Message": {body}}}, "h", []byte(body))
-		if text := (hubErrors{s}).Explain("f", 2, r).Error(); len(text) > 4000 || strings.ContainsAny(text, "\r\n\x00\x1b") {
+		if text := (hubErrors{Source: s}).Explain("f", 2, r).Error(); len(text) > 4000 || strings.ContainsAny(text, "\r\n\x00\x1b") {
 			t.Errorf("a refusal is told as %q", text)
 		}
 	})

@@ -5,10 +5,11 @@
 //
 //   - All files are of one commit. List finds out to which commit the branch or tag points, and all
 //     later requests name this commit.
-//   - Each file has the listed length. publish.Pack compares its checksum: a sha256, or git's hash
-//     for small files of Hugging Face.
+//   - Each file has the listed length. It has a checksum, which publish.Pack compares, unless its
+//     server offers none: usually a sha256, or git's hash for small files of Hugging Face.
 //   - The token is sent only to the hub, not to storage servers to which it redirects.
 //   - A file costs at most two rate-limited requests, unless one fails or a signed URL expires.
+//     A server whose list lacks sizes or checksums is asked more often.
 package modelhub
 
 import (
@@ -43,6 +44,8 @@ type Config struct {
 	Endpoint string
 	// Token is an access token. If it is empty, only public models can be read.
 	Token string
+	// FromSpec means that Token and Endpoint come from a ModelDistribution. Errors then advise no variables.
+	FromSpec bool
 	// Files chooses among the files of the model.
 	Files source.Globs
 	remote.Options
@@ -89,6 +92,9 @@ type file struct {
 	size     int64  // bytes
 	checksum string // as in model.File
 	inGit    bool   // whether the hub has the file outside its storage
+	// oid and etag are the IDs of a server with Hugging Face's API, whatever they mean there.
+	oid, etag string
+	hasSize   bool // whether such a server has listed the size
 	*location
 }
 
@@ -187,6 +193,9 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	for i, name := range l.names {
 		f := l.files[name]
 		files[i] = model.File{Path: name, Size: f.size, Checksum: f.checksum, Revision: cmp.Or(f.checksum, commit)}
+		if f.checksum == "" && !isCommit(commit) {
+			files[i].Revision += f.etag // the same name may have other files tomorrow
+		}
 	}
 	s.cfg.Log.Info("the model is read from one commit", "model", s.cfg.Model, "commit", commit)
 	s.mu.Lock()
@@ -196,7 +205,21 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	s.warnings, s.unfinished = l.choice.Warnings(), choice.Unfinished(l.choice, l.files)
 	s.mu.Unlock()
 	listed := choice.Listed{Files: files, Open: s.OpenHead, Scheme: s.hub.scheme, Name: s.cfg.Model}
-	return l.choice.Narrow(ctx, listed, &s.outcome)
+	files, err = l.choice.Narrow(ctx, listed, &s.outcome)
+	s.warnOfMissingChecksums(files)
+	return files, err
+}
+
+func (s *Source) warnOfMissingChecksums(files []model.File) {
+	unchecked := slices.DeleteFunc(slices.Clone(files), func(f model.File) bool { return f.Checksum != "" || f.Size == 0 })
+	if len(unchecked) == 0 {
+		return
+	}
+	largest := slices.MaxFunc(unchecked, func(a, b model.File) int { return cmp.Compare(a.Size, b.Size) })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.warnings = append(s.warnings, fmt.Sprintf("%s has no checksum for %d of %d files, such as %.200q: only their sizes are verified",
+		s.cfg.Endpoint, len(unchecked), len(files), largest.Path))
 }
 
 // maxPageItems limits the entries of one answer. A mirror may send all files at once.
@@ -221,7 +244,7 @@ func (l *listing) addPage(token string) error {
 
 // addEntry takes a file or a folder of the repository.
 func (l *listing) addEntry(f file, isFile bool) error {
-	if err := l.choice.Admit(f.path, f.checksum); err != nil {
+	if err := l.choice.Admit(f.path, f.checksum, f.oid); err != nil {
 		return fmt.Errorf("%s: %w", l.source, err)
 	}
 	if !isFile {
@@ -264,7 +287,7 @@ func (s *Source) Origins(name string) []string {
 	return []string{s.listed[name].path}
 }
 
-// Warnings returns what List has left out although the user may expect it.
+// Warnings returns what List has left out although the user may expect it, and what cannot be verified.
 func (s *Source) Warnings() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()

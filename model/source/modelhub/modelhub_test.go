@@ -39,15 +39,28 @@ type bed struct {
 
 func newBed(t *testing.T, page int) *bed {
 	t.Helper()
+	return newBedWith(t, modelhubtest.Config{Page: page})
+}
+
+func newBedWith(t *testing.T, cfg modelhubtest.Config) *bed {
+	t.Helper()
 	b := &bed{}
-	b.Server = modelhubtest.Start(modelhubtest.Config{Page: page, Faults: func(r *http.Request) faults.Fault {
+	cfg.Faults = func(r *http.Request) faults.Fault {
 		if f := b.fault.Load(); f != nil {
 			return (*f)(r)
 		}
 		return faults.Fault{}
-	}})
+	}
+	b.Server = modelhubtest.Start(cfg)
 	t.Cleanup(b.Close)
 	return b
+}
+
+// commitWithWeights commits a file beside a large one. Its entry shows that the server has git's hashes, so no
+// sample is read. The result leaves it out.
+func (b *bed) commitWithWeights(path string, content []byte) func(*Config) {
+	b.Commit(name, map[string][]byte{path: content, "other.bin": {1}})
+	return func(c *Config) { c.Files.Exclude = []string{"other.bin"} }
 }
 
 // set adds the fault f to the first requests whose URL contains part.

@@ -145,7 +145,7 @@ func (s *Source) listFolder(ctx context.Context, revision, folder string, recurs
 		query.Set("Root", folder)
 	}
 	var found tree
-	_, err := s.getJSON(ctx, "/api/v1/models/"+s.cfg.Model+"/repo/files?"+query.Encode(), func(raw []byte) error {
+	_, err := s.getJSON(ctx, "/api/v1/models/"+s.cfg.Model+"/repo/files?"+query.Encode(), revision, func(raw []byte) error {
 		answer := struct {
 			Code    int
 			Message string
@@ -160,6 +160,9 @@ func (s *Source) listFolder(ctx context.Context, revision, folder string, recurs
 			return errors.New("it has no code")
 		case !answer.Success: // although the HTTP status is 200
 			return &refusal{status: answer.Code, host: s.root.Host, message: remote.OneLine(answer.Message)}
+		case found.Files == nil && found.LatestCommitter.ID+found.LatestCommitter.ShortID == "":
+			// This is the answer for an unknown revision (neutree-ai/neutree, pull 555).
+			return &refusal{status: http.StatusOK, host: s.root.Host, lacksRevision: true}
 		}
 		return nil
 	})

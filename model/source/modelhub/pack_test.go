@@ -129,7 +129,7 @@ func TestPackAgain(t *testing.T) {
 func TestWrongBytes(t *testing.T) {
 	each(t, func(t *testing.T, b *bed, kind string) {
 		for path, scheme := range map[string]string{"w.safetensors": "sha256", "config.json": map[string]string{"Hugging Face": "git-blob", "ModelScope": "sha256"}[kind]} {
-			b.Commit(name, map[string][]byte{path: noise(1, 5000)})
+			alone := b.commitWithWeights(path, noise(1, 5000))
 			find := func(r *http.Request) faults.Fault {
 				if !strings.Contains(r.RequestURI, path) {
 					return faults.Fault{}
@@ -138,7 +138,7 @@ func TestWrongBytes(t *testing.T) {
 			}
 			b.fault.Store(&find)
 			repo := newRepository(t)
-			_, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, kind, users), Target: repo, Tag: "v1"})
+			_, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, kind, users, alone), Target: repo, Tag: "v1"})
 			if wrong, ok := errors.AsType[*publish.ChecksumError](err); !ok || wrong.Path != path || wrong.Scheme != scheme {
 				t.Errorf("%s: %v", path, err)
 			}

@@ -2,7 +2,6 @@ package modelhub
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -111,7 +110,7 @@ func (s *Source) OpenRange(ctx context.Context, path string, offset, n int64) (i
 	if content := d.content.Load(); content != nil {
 		return io.NopCloser(bytes.NewReader((*content)[offset:][:n])), nil
 	}
-	untilEnd := remote.File{Name: d.path, Size: offset + n, Errors: hubErrors{s}, Request: d.requestRange}
+	untilEnd := remote.File{Name: d.path, Size: offset + n, Errors: s.errorsOf(http.MethodGet, d.atHub), Request: d.requestRange}
 	if d.inGit {
 		untilEnd.Request = d.requestRest
 	}
@@ -121,17 +120,8 @@ func (s *Source) OpenRange(ctx context.Context, path string, offset, n int64) (i
 // Probe requests the first byte of a file of a commit, and so shows whether the token may read it. The file must
 // not be empty. It needs no List.
 func (s *Source) Probe(ctx context.Context, commit, path string) error {
-	at, err := url.Parse(s.cfg.Endpoint + s.hub.fileURL(s.cfg.Model, commit, path))
-	if err != nil {
-		return err
-	}
-	return s.cfg.Repeat(ctx, path, hubErrors{s}, func(ctx context.Context, _ func()) error {
-		answer, _, err := s.sendRequest(ctx, at, "bytes=0-0", nil)
-		if err != nil {
-			return err
-		}
-		defer answer.Body.Close()
-		_, err = io.ReadFull(answer.Body, make([]byte, 1))
+	return s.getFile(ctx, commit, path, "bytes=0-0", func(_ context.Context, answer *http.Response) error {
+		_, err := io.ReadFull(answer.Body, make([]byte, 1))
 		return err
 	})
 }
@@ -153,7 +143,7 @@ type openFunc = func(context.Context, remote.File, int64) io.ReadCloser
 func (s *Source) newDownload(ctx context.Context, path string, offset int64, ranges openFunc) (*download, error) {
 	s.mu.Lock()
 	f, ok := s.listed[path]
-	name, commit := cmp.Or(s.renamed, s.cfg.Model), s.commit
+	commit := s.commit
 	s.mu.Unlock()
 	switch {
 	case !ok:
@@ -161,7 +151,7 @@ func (s *Source) newDownload(ctx context.Context, path string, offset int64, ran
 	case offset < 0 || offset > f.size:
 		return nil, fmt.Errorf("%s has %d bytes, none at %d", s.fileName(path), f.size, offset)
 	}
-	at, err := url.Parse(s.cfg.Endpoint + s.hub.fileURL(name, commit, f.path))
+	at, err := s.locateAtHub(commit, f.path)
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +161,7 @@ func (s *Source) newDownload(ctx context.Context, path string, offset int64, ran
 		return d, nil
 	}
 	by := func(request func(context.Context, int64, int) (io.ReadCloser, error)) remote.File {
-		return remote.File{Name: f.path, Size: f.size, Errors: hubErrors{s}, Request: request}
+		return remote.File{Name: f.path, Size: f.size, Errors: s.errorsOf(http.MethodGet, at), Request: request}
 	}
 	d.reader = s.cfg.OpenStream(ctx, by(d.requestFromHub), offset)
 	d.openRanges = func() io.ReadCloser { return ranges(ctx, by(d.requestRange), d.offset) }
@@ -213,7 +203,8 @@ func (d *download) locate(ctx context.Context, expired *url.URL) (*http.Response
 		return nil, at, nil
 	}
 	// With a Range header, Hugging Face would sign a URL that is valid only for that range.
-	answer, at, err := d.source.sendRequest(ctx, d.atHub, "", isStorage)
+	toStorage := func(_ http.Header, to *url.URL) bool { return isStorage(to) }
+	answer, at, err := d.source.sendRequest(ctx, http.MethodGet, d.atHub, "", toStorage)
 	d.url.Store(at)
 	return answer, at, err
 }
@@ -267,7 +258,7 @@ func (d *download) sendRange(ctx context.Context, offset int64, n int) (*http.Re
 		if whole != nil {
 			whole.Body.Close()
 		}
-		answer, _, err := d.source.sendRequest(ctx, at, span, nil)
+		answer, _, err := d.source.sendRequest(ctx, http.MethodGet, at, span, nil)
 		if err == nil {
 			return answer, nil
 		}

@@ -32,9 +32,9 @@ func TestRequestsOfAPush(t *testing.T) {
 		"like-a-pointer.json": {noise(3, 150), 2, 0},
 		"w.bin.index.json":    {[]byte("{}" + strings.Repeat(" ", 5000)), 2, 0},
 	} {
-		b.Commit(name, map[string][]byte{path: tc.content})
+		alone := b.commitWithWeights(path, tc.content)
 		before := b.Requests()["Hugging Face"] + 2 // for the list
-		if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, "Hugging Face"), Target: repo, Tag: path}); err != nil {
+		if _, err := publish.Pack(wait.Context(t), publish.PackConfig{Source: b.open(t, "Hugging Face", alone), Target: repo, Tag: path}); err != nil {
 			t.Fatal(err)
 		}
 		requests, extra := int(b.Requests()["Hugging Face"]-before), int(b.Sent(path))-len(tc.content)
@@ -60,10 +60,10 @@ func TestRangesShareANewURL(t *testing.T) {
 func TestStreamResumes(t *testing.T) {
 	each(t, func(t *testing.T, b *bed, kind string) {
 		content := noise(1, 9000)
-		b.Commit(name, map[string][]byte{"f.json": content})
+		alone := b.commitWithWeights("f.json", content)
 		for _, fault := range []faults.Fault{{At: 1000, Cut: true}, {At: 5000, Wait: make(chan struct{})}} {
 			b.set("f.json", forever, fault)
-			s := b.open(t, kind, func(c *Config) { c.Stall = 300 * time.Millisecond })
+			s := b.open(t, kind, alone, func(c *Config) { c.Stall = 300 * time.Millisecond })
 			if got, err := listAndRead(t, s, "f.json"); err != nil || !bytes.Equal(got, content) {
 				t.Errorf("read %d bytes, %v", len(got), err)
 			}

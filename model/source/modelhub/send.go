@@ -1,6 +1,7 @@
 package modelhub
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,16 +28,20 @@ type reply struct {
 }
 
 // getJSON requests path and passes the body of the answer to decode.
-// path is relative to the hub's endpoint and may contain a query. A *refusal that decode
-// returns is treated like one that the hub sent as an HTTP status.
-func (s *Source) getJSON(ctx context.Context, path string, decode func([]byte) error) (reply, error) {
+// path is relative to the hub's endpoint and may contain a query. It asks for revision. A *refusal
+// that decode returns is treated like one that the hub sent as an HTTP status.
+func (s *Source) getJSON(ctx context.Context, path, revision string, decode func([]byte) error) (reply, error) {
 	at, err := url.Parse(s.cfg.Endpoint + path)
 	if err != nil {
 		return reply{}, err
 	}
 	var got reply
-	err = s.cfg.Repeat(ctx, "", hubErrors{s}, func(ctx context.Context, _ func()) error {
-		answer, from, err := s.sendRequest(ctx, at, "", nil)
+	errs := s.errorsOf(http.MethodGet, at)
+	if revision != s.cfg.Revision {
+		errs.commit = revision
+	}
+	err = s.cfg.Repeat(ctx, "", errs, func(ctx context.Context, _ func()) error {
+		answer, from, err := s.sendRequest(ctx, http.MethodGet, at, "", nil)
 		if err != nil {
 			return err
 		}
@@ -60,6 +65,29 @@ func (s *Source) getJSON(ctx context.Context, path string, decode func([]byte) e
 	return got, err
 }
 
+// locateAtHub returns the URL under which the hub has a file of the repository.
+func (s *Source) locateAtHub(commit, path string) (*url.URL, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return url.Parse(s.cfg.Endpoint + s.hub.fileURL(cmp.Or(s.renamed, s.cfg.Model), commit, path))
+}
+
+// getFile requests a file, or a span of it, and passes the answer to read. It needs no List.
+func (s *Source) getFile(ctx context.Context, commit, path, span string, read func(context.Context, *http.Response) error) error {
+	at, err := s.locateAtHub(commit, path)
+	if err != nil {
+		return err
+	}
+	return s.cfg.Repeat(ctx, path, s.errorsOf(http.MethodGet, at), func(ctx context.Context, _ func()) error {
+		answer, _, err := s.sendRequest(ctx, http.MethodGet, at, span, nil)
+		if err != nil {
+			return err
+		}
+		defer answer.Body.Close()
+		return read(ctx, answer)
+	})
+}
+
 // isHub reports whether `at` is an address of the hub itself. No other server may see the token.
 func (s *Source) isHub(at *url.URL) bool { return at.Scheme == s.root.Scheme && at.Host == s.root.Host }
 
@@ -76,10 +104,12 @@ func (s *Source) noteSender(r *refusal, from *url.URL) {
 
 // sendRequest requests a URL and follows redirects. It returns the answer and the URL that it came
 // from. span is the value of the Range header, or "". If the status is not a success, the error is a
-// *refusal. If stop is not nil and accepts the target of a redirect, only that URL is returned.
-func (s *Source) sendRequest(ctx context.Context, at *url.URL, span string, stop func(*url.URL) bool) (*http.Response, *url.URL, error) {
+// *refusal. If stop is not nil and accepts the header and the target of a redirect, only that URL is returned.
+func (s *Source) sendRequest(
+	ctx context.Context, method string, at *url.URL, span string, stop func(http.Header, *url.URL) bool,
+) (*http.Response, *url.URL, error) {
 	for range maxRedirects {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, at.String(), nil)
+		req, err := http.NewRequestWithContext(ctx, method, at.String(), nil)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -118,7 +148,7 @@ func (s *Source) sendRequest(ctx context.Context, at *url.URL, span string, stop
 		if at, err = at.Parse(to); err != nil {
 			return nil, nil, errors.New("the hub redirects to an invalid address: choose another endpoint")
 		}
-		if stop != nil && stop(at) {
+		if stop != nil && stop(answer.Header, at) {
 			return nil, at, nil
 		}
 	}

@@ -10,6 +10,15 @@ import (
 	"github.com/shoal-project/shoal/internal/userinput"
 )
 
+// HuggingFaceSecretKeys returns the keys under which a Secret can have the token, in the order in which they count.
+// The last two are the variables of huggingface_hub (utils/_auth.py), so that a Secret for envFrom works.
+func HuggingFaceSecretKeys() []string {
+	return []string{"token", huggingFace.tokenEnv, "HUGGING_FACE_HUB_TOKEN"}
+}
+
+// ModelScopeSecretKeys is like HuggingFaceSecretKeys. One hub never gets the other's variable.
+func ModelScopeSecretKeys() []string { return []string{"token", modelScope.tokenEnv} }
+
 // login is what a hub's own tool has stored. The zero value means that nobody has logged in.
 type login struct {
 	token string
