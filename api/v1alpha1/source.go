@@ -115,7 +115,7 @@ type ModelScopeSource struct {
 	// The address of ModelScope. Default: https://modelscope.cn.
 	// +optional
 	Endpoint Endpoint `json:"endpoint,omitempty"`
-	// The Secret with the access token in the key token. Default: anonymous access to public models.
+	// The Secret with the access token in the key token or MODELSCOPE_API_TOKEN. Default: anonymous access to public models.
 	// +optional
 	Secret SecretName `json:"secret,omitempty"`
 }
@@ -131,7 +131,7 @@ type HuggingFaceSource struct {
 	// The address of Hugging Face or of a mirror of it. Default: https://huggingface.co.
 	// +optional
 	Endpoint Endpoint `json:"endpoint,omitempty"`
-	// The Secret with the access token in the key token. Default: anonymous access to public models.
+	// The Secret with the access token in the key token or HF_TOKEN. Default: anonymous access to public models.
 	// +optional
 	Secret SecretName `json:"secret,omitempty"`
 }

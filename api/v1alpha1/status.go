@@ -70,6 +70,10 @@ type ModelDistributionStatus struct {
 	// The files of the source that modelSource.weights and modelSource.quantization have left out, and how to get them.
 	// +optional
 	LeftOut string `json:"leftOut,omitempty"`
+	// How far the packed files were verified against the source, for example "2 files by sha256, 1 file only by size".
+	// It is empty for uploads, volumes and copied images, and if the image was found in a registry while its source was away.
+	// +optional
+	Verified string `json:"verified,omitempty"`
 	// What the packing has noticed without failing, for example a pattern that matches no file.
 	// +optional
 	// +listType=atomic

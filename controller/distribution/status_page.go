@@ -48,6 +48,9 @@ func statusHead(d *v1alpha1.ModelDistribution, now time.Time) string {
 	if d.Status.Revision != "" {
 		rows = append(rows, []string{"Revision:", d.Status.Revision})
 	}
+	if d.Status.Verified != "" {
+		rows = append(rows, []string{"Verified:", d.Status.Verified})
+	}
 	if d.Status.Digest != "" {
 		rows = append(rows, []string{"Image:", d.Status.Digest + ", " + table.Bytes(d.Status.Bytes)})
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 // conditionWriter sets the conditions of a ModelDistribution. It has one method for each condition.
@@ -58,7 +59,7 @@ func (w conditionWriter) setSourceResolved() {
 	case w.status.Revision != "" && (w.o.packed != "" || !errors.As(w.o.packing.Err, &sourceErr)):
 		w.set(kind, true, conditions.ReasonDone, "the source's revision is "+w.status.Revision)
 	case errors.As(w.o.packing.Err, &sourceErr):
-		w.set(kind, false, sourceReason(sourceErr), conditions.OneLine(sourceErr))
+		w.set(kind, false, sourceReason(sourceErr), w.describeSourceError(sourceErr))
 	case w.md.Spec.Paused:
 		w.set(kind, false, conditions.ReasonPaused, pausedMessage)
 	case w.o.packing.Err != nil:
@@ -80,6 +81,15 @@ func (w conditionWriter) setDelay(kind string) bool {
 		return false
 	}
 	return true
+}
+
+// describeSourceError adds how Pods give a login, if one may help.
+func (w conditionWriter) describeSourceError(err *sources.Error) string {
+	text := conditions.OneLine(err)
+	if !modeluse.IsGenerated(w.md) || sources.SecretName(&w.md.Spec.ModelSource) != "" || !sources.LoginMayHelp(err) {
+		return text
+	}
+	return conditions.Truncate(text, conditions.MaxMessageBytes-len(sources.LoginAdvice)) + sources.LoginAdvice
 }
 
 // sourceReason returns the condition's reason for an error of the source.

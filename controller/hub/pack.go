@@ -187,7 +187,7 @@ func recordPacking(md *v1alpha1.ModelDistribution, pack operationState) bool {
 		}
 		describePacking(observed{packing: pack}, s)
 		s.Digest, s.Revision, s.Bytes, s.LeftOut = result.Digest.String(), result.Revision, result.Bytes, result.LeftOut
-		s.PackingRules, s.FirstImage = int32(result.Rules), result.into.PinnedReference(result.Digest)
+		s.PackingRules, s.FirstImage, s.Verified = int32(result.Rules), result.into.PinnedReference(result.Digest), result.Verified
 	}
 	return true
 }

@@ -61,20 +61,24 @@ func (p *Packer) checkAndTag(ctx context.Context, t Task, repo *registry.Reposit
 	cfg := publish.CopyConfig{
 		From: repo, To: repo, Tag: image.Digest, ToTag: t.To.Tag, Verbatim: true, KeepTag: t.KeepTag,
 	}
-	var listed listing
+	result := Result{Digest: d, Revision: image.Revision, Rules: t.Rules}
 	if t.Source.Image != nil {
 		cfg.CheckSize = t.checkSize
 	} else {
-		listed = p.listRevision(ctx, t, image)
-		if err := checkAdopted(ctx, t, repo, image, listed.files); err != nil {
+		listed := p.listRevision(ctx, t, image)
+		layers, err := checkAdopted(ctx, t, repo, image, listed.files)
+		if err != nil {
 			return Result{}, err
 		}
+		result.LeftOut = describeLeftOut(listed.source)
+		result.Verified = publish.DescribeVerification(listed.source, publish.WithKnownChecksums(listed.files, layers))
 	}
 	if err := removeOtherModelPack(ctx, t, repo, d); err != nil {
 		return Result{}, err
 	}
 	copied, err := p.copyImage(ctx, cfg, func(Progress) {})
-	return Result{Digest: d, Revision: image.Revision, Bytes: copied.Bytes, Rules: t.Rules, LeftOut: describeLeftOut(listed.source)}, err
+	result.Bytes = copied.Bytes
+	return result, err
 }
 
 func rulesOf(image v1alpha1.PackedImage) model.Rules {
@@ -82,32 +86,34 @@ func rulesOf(image v1alpha1.PackedImage) model.Rules {
 }
 
 // checkAdopted compares the files of an image with the patterns and the limit of t, and with the
-// files of the source unless these are nil.
-func checkAdopted(ctx context.Context, t Task, repo *registry.Repository, image v1alpha1.PackedImage, files []model.File) error {
+// files of the source unless these are nil. It returns the image's layers.
+func checkAdopted(
+	ctx context.Context, t Task, repo *registry.Repository, image v1alpha1.PackedImage, files []model.File,
+) ([]model.Layer, error) {
 	found, err := model.Resolve(ctx, repo, image.Digest)
 	if _, isOrdinary := errors.AsType[*model.OrdinaryError](err); isOrdinary {
-		return fmt.Errorf("%w: %s is no model image", ErrWrongRecord, image.Digest)
+		return nil, fmt.Errorf("%w: %s is no model image", ErrWrongRecord, image.Digest)
 	} else if err != nil {
-		return err
+		return nil, err
 	}
 	patterns := source.Globs{Include: texts(t.Source.Include), Exclude: texts(t.Source.Exclude), Rules: t.Rules}
 	inImage := publish.FilesOf(found.Layers)
 	for _, f := range inImage {
 		if !patterns.Match(f.Path) {
-			return fmt.Errorf("%w: its image has the file %.200q, which the patterns leave out", ErrWrongRecord, f.Path)
+			return nil, fmt.Errorf("%w: its image has the file %.200q, which the patterns leave out", ErrWrongRecord, f.Path)
 		}
 	}
 	if err := t.checkSize(sizeOf(inImage)); err != nil {
-		return err
+		return nil, err
 	}
 	if files == nil {
-		return nil
+		return found.Layers, nil
 	}
 	_, err = publish.CheckTag(ctx, repo, image.Digest, "", files)
 	if _, differs := errors.AsType[*publish.TagError](err); differs {
-		return fmt.Errorf("%w: its image has other files than the revision %s", ErrWrongRecord, image.Revision)
+		return nil, fmt.Errorf("%w: its image has other files than the revision %s", ErrWrongRecord, image.Revision)
 	}
-	return err
+	return found.Layers, err
 }
 
 // listRevision returns the closed listing of an image's revision. It is zero if the source has none.

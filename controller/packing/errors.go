@@ -61,6 +61,15 @@ func (reportedOutage) MayPass() bool { return true }
 // Unwrap returns the marked error.
 func (e reportedOutage) Unwrap() error { return e.error }
 
+// reportedRefusal marks the error of a Job for which sources.LoginMayHelp was true.
+type reportedRefusal struct{ error }
+
+// LoginMayHelp answers sources.LoginMayHelp.
+func (reportedRefusal) LoginMayHelp() bool { return true }
+
+// Unwrap returns the marked error.
+func (e reportedRefusal) Unwrap() error { return e.error }
+
 // IsWrongAtSource reports whether a file did not have the checksum that its source lists.
 func IsWrongAtSource(err error) bool {
 	_, isWrong := errors.AsType[*publish.ChecksumError](err)
@@ -80,10 +89,11 @@ func SourceLacksImage(err error) bool {
 
 // reportedError is the serialized form in which a Job sends an error to the hub. The err method converts it back.
 type reportedError struct {
-	Class   errorClass `json:"class"`
-	Message string     `json:"message"`
-	Size    *SizeError `json:"size,omitempty"`
-	MayPass bool       `json:"mayPass,omitempty"`
+	Class        errorClass `json:"class"`
+	Message      string     `json:"message"`
+	Size         *SizeError `json:"size,omitempty"`
+	MayPass      bool       `json:"mayPass,omitempty"`
+	LoginMayHelp bool       `json:"loginMayHelp,omitempty"`
 }
 
 // errorClass is the cause of an error. The hub's plan and status depend on it.
@@ -105,7 +115,7 @@ const maxErrorBytes = 16 << 10
 func reportError(err error) *reportedError {
 	message := err.Error()
 	r := &reportedError{Class: classOther, Message: strings.ToValidUTF8(message[:min(len(message), maxErrorBytes)], "")}
-	r.MayPass = MayPass(err)
+	r.MayPass, r.LoginMayHelp = MayPass(err), sources.LoginMayHelp(err)
 	r.Size, _ = errors.AsType[*SizeError](err)
 	_, isSource := errors.AsType[*sources.Error](err)
 	_, isSecret := errors.AsType[*registries.SecretError](err)
@@ -135,6 +145,9 @@ func (r *reportedError) err() error {
 	err := errors.New(r.Message)
 	if r.MayPass {
 		err = reportedOutage{err}
+	}
+	if r.LoginMayHelp {
+		err = reportedRefusal{err}
 	}
 	switch r.Class {
 	case classSource:

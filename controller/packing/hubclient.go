@@ -100,7 +100,7 @@ func (c *hubClient) setResult(result Result, err error, terminated bool) {
 	switch {
 	case err == nil:
 		c.report.Digest, c.report.Revision, c.report.ImageBytes = result.Digest.String(), result.Revision, result.Bytes
-		c.report.Rules, c.report.LeftOut = result.Rules, result.LeftOut
+		c.report.Rules, c.report.LeftOut, c.report.Verified = result.Rules, result.LeftOut, result.Verified
 	case !terminated:
 		c.report.Error = reportError(err)
 	}

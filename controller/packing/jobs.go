@@ -106,7 +106,7 @@ func jobOutcome(job *batchv1.Job, reported jobReport) (result Result, ended bool
 	case reported.Digest != "":
 		return Result{
 			Digest: digest.Digest(reported.Digest), Revision: reported.Revision,
-			Bytes: reported.ImageBytes, Rules: reported.Rules, LeftOut: reported.LeftOut,
+			Bytes: reported.ImageBytes, Rules: reported.Rules, LeftOut: reported.LeftOut, Verified: reported.Verified,
 		}, true, nil
 	case reported.Error != nil:
 		return Result{}, true, reported.Error.err()

@@ -50,7 +50,7 @@ func describePublic(ctx context.Context, t Task, cfg publish.PackConfig, commit 
 	}
 	return &lending.Public{
 		Revision: t.NamedRevision, Seen: time.Now().UTC(), Choice: choiceOf(t), Probe: largest.Path, Rules: rules,
-		LeftOut: describeLeftOut(cfg.Source),
+		LeftOut: describeLeftOut(cfg.Source), Verified: publish.DescribeVerification(cfg.Source, cfg.Files),
 	}
 }
 
@@ -188,7 +188,7 @@ func (p *Packer) packDuringOutage(ctx context.Context, t Task, down *outage, tar
 		return Result{}, err
 	}
 	result, err := p.describeResult(ctx, t, target, packed)
-	result.Revision, result.LeftOut = image.Commit, image.Public.LeftOut
+	result.Revision, result.LeftOut, result.Verified = image.Commit, image.Public.LeftOut, image.Public.Verified
 	image.Place = t.place()
 	return result, cmp.Or(err, p.Catalog.Add(ctx, p.sharedAs(t), image))
 }

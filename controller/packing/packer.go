@@ -82,6 +82,7 @@ type Result struct {
 	Bytes    int64         // size of the image: all blobs that a registry stores for it
 	Rules    model.Rules   // 0 from a Job that does not know them
 	LeftOut  string        // as in the status
+	Verified string        // the same
 	// HashedAll means that this process has computed Digest from the source alone, as CheckContent does.
 	HashedAll bool
 }
@@ -174,10 +175,11 @@ func (p *Packer) packFiles(
 	}
 	result, err := p.describeResult(ctx, t, target, packed)
 	result.Revision, result.LeftOut = progress.sum.Revision, describeLeftOut(source)
+	result.Verified = publish.DescribeVerification(source, files)
 	return result, err
 }
 
-// describeResult leaves Revision and LeftOut to the caller.
+// describeResult leaves Revision, LeftOut and Verified to the caller.
 func (p *Packer) describeResult(ctx context.Context, t Task, target *registry.Repository, packed *publish.PackResult) (Result, error) {
 	// Copying the image onto itself sends nothing. It returns the size of the whole image.
 	image := packed.Image.Index.Digest

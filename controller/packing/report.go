@@ -26,11 +26,12 @@ type jobReport struct {
 	Pause       string `json:"pause,omitempty"`  // the same
 	// Flow is zero in the reports of earlier releases.
 	Flow flowmeter.Flow `json:"flow,omitzero"`
-	// Digest, ImageBytes, Rules and LeftOut describe the image. They are set when the packing has succeeded.
+	// Digest, ImageBytes, Rules, LeftOut and Verified describe the image. They are set when the packing has succeeded.
 	Digest     string      `json:"digest,omitempty"`
 	ImageBytes int64       `json:"imageBytes,omitempty"`
 	Rules      model.Rules `json:"rules,omitempty"`
 	LeftOut    string      `json:"leftOut,omitempty"`
+	Verified   string      `json:"verified,omitempty"`
 	// Error is set when the packing has failed.
 	Error *reportedError `json:"fault,omitempty"`
 }
@@ -64,8 +65,8 @@ func (r jobReport) validate() error {
 	if len(r.Warnings) > maxWarningBytes {
 		return fmt.Errorf("the report of the packing has warnings of more than %d bytes", maxWarningBytes)
 	}
-	if max(len(r.LeftOut), len(r.Pause)) > conditions.MaxMessageBytes {
-		return fmt.Errorf("the report of the packing describes a pause or what is left out in more than %d bytes", conditions.MaxMessageBytes)
+	if max(len(r.LeftOut), len(r.Verified), len(r.Pause)) > conditions.MaxMessageBytes {
+		return fmt.Errorf("the report of the packing describes a pause or the files in more than %d bytes", conditions.MaxMessageBytes)
 	}
 	if _, err := parseLayers(r.Layers); err != nil {
 		return fmt.Errorf("the report of the packing: %w", err)

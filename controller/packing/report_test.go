@@ -25,6 +25,7 @@ func TestReportError(t *testing.T) {
 		"registry":        fmt.Errorf("layer: %w", down),
 		"secret":          missing,
 		"wrong file":      &sources.Error{Err: &publish.ChecksumError{Path: "a"}},
+		"login":           &sources.Error{Err: &registry.Error{Registry: "a", Status: 401, Err: errors.New("who?")}},
 		"other":           errors.New("disk is full"),
 		"outage":          &sources.Error{Err: &registry.Error{Registry: "a", Status: 503, Err: errors.New("busy")}},
 	} {
@@ -42,6 +43,9 @@ func TestReportError(t *testing.T) {
 		}
 		if MayPass(got) != (name == "outage") || IsWrongAtSource(got) != (name == "wrong file") {
 			t.Errorf("%s: MayPass is %t, and IsWrongAtSource %t", name, MayPass(got), IsWrongAtSource(got))
+		}
+		if sources.LoginMayHelp(got) != (name == "login") {
+			t.Errorf("%s: LoginMayHelp is %t", name, sources.LoginMayHelp(got))
 		}
 		_, gotSource := errors.AsType[*sources.Error](got)
 		_, wantSource := errors.AsType[*sources.Error](err)

@@ -48,10 +48,8 @@ func (o Opener) Open(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSe
 		return openGCS(ctx, s, secret)
 	case s.AzureBlob != nil:
 		return openAzure(ctx, s, secret)
-	case s.HuggingFace != nil:
-		return openModelHub(ctx, modelhub.HuggingFace, *s.HuggingFace, chosenFiles(ctx, s), secret)
-	case s.ModelScope != nil:
-		return openModelHub(ctx, modelhub.ModelScope, v1alpha1.HuggingFaceSource(*s.ModelScope), chosenFiles(ctx, s), secret)
+	case s.HuggingFace != nil, s.ModelScope != nil:
+		return openModelHub(ctx, s, secret)
 	case s.PVC != nil:
 		return openVolume(s, chosenFiles(ctx, s), o.Volume)
 	}
@@ -59,19 +57,18 @@ func (o Opener) Open(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSe
 }
 
 // openModelHub opens a model on Hugging Face or ModelScope. Their fields in the spec are the same.
-func openModelHub(ctx context.Context, open func(modelhub.Config) (*modelhub.Source, error), s v1alpha1.HuggingFaceSource, files source.Globs, secret ReadSecret) (publish.Source, error) {
-	token := ""
-	if s.Secret != "" {
-		data, err := secret(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if token = string(data["token"]); strings.TrimSpace(token) == "" {
-			return nil, fmt.Errorf("the Secret %s has no access token: add one with the key token", s.Secret)
-		}
+func openModelHub(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSecret) (publish.Source, error) {
+	at, open, keys := s.HuggingFace, modelhub.HuggingFace, modelhub.HuggingFaceSecretKeys()
+	if at == nil {
+		at, open, keys = (*v1alpha1.HuggingFaceSource)(s.ModelScope), modelhub.ModelScope, modelhub.ModelScopeSecretKeys()
+	}
+	token, err := readToken(ctx, at.Secret, secret, keys)
+	if err != nil {
+		return nil, err
 	}
 	hub, err := open(modelhub.Config{
-		Model: string(s.Model), Revision: string(s.Revision), Endpoint: string(s.Endpoint), Token: token, Files: files,
+		Model: string(at.Model), Revision: string(at.Revision), Endpoint: string(at.Endpoint), Token: token,
+		Files: chosenFiles(ctx, s), FromSpec: true,
 		// Few tries are enough, because the hub repeats the whole packing later. A model hub that limits the rate of
 		// requests can ask for a pause of up to Max, or until its window ends.
 		Options: remote.Options{Retry: retry.Policy{Tries: 5, Base: 500 * time.Millisecond, Max: time.Minute}},
@@ -80,6 +77,23 @@ func openModelHub(ctx context.Context, open func(modelhub.Config) (*modelhub.Sou
 		return nil, err // not hub, which would be a nil pointer in a non-nil interface
 	}
 	return hub, nil
+}
+
+// readToken returns the value of the first of the keys that a Secret has, or "" if the source names none.
+func readToken(ctx context.Context, name v1alpha1.SecretName, secret ReadSecret, keys []string) (string, error) {
+	if name == "" {
+		return "", nil
+	}
+	data, err := secret(ctx)
+	if err != nil {
+		return "", err
+	}
+	for _, key := range keys {
+		if token := string(data[key]); strings.TrimSpace(token) != "" {
+			return token, nil
+		}
+	}
+	return "", fmt.Errorf("the Secret %s has no access token: add one with the key %s or %s", name, keys[0], keys[1])
 }
 
 func (o Opener) openOSS(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSecret) (publish.Source, error) {

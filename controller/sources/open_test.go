@@ -203,3 +203,40 @@ func TestSameLayers(t *testing.T) {
 		}
 	}
 }
+
+// TestKeysOfTokens: a hub gets its own token, and an error advises no variable, because the controller reads none.
+func TestKeysOfTokens(t *testing.T) {
+	s := modelhubtest.Start(modelhubtest.Config{})
+	defer s.Close()
+	s.Commit("a/b", map[string][]byte{"w.bin": {1}})
+	s.Restrict("a/b", modelhubtest.Private)
+	huggingFace := v1alpha1.ModelSource{HuggingFace: &v1alpha1.HuggingFaceSource{Model: "a/b", Endpoint: v1alpha1.Endpoint(s.HuggingFace)}}
+	modelScope := v1alpha1.ModelSource{ModelScope: &v1alpha1.ModelScopeSource{Model: "a/b", Endpoint: v1alpha1.Endpoint(s.ModelScope)}}
+	for _, tc := range []struct {
+		spec      v1alpha1.ModelSource
+		key, want string
+	}{
+		{huggingFace, "HF_TOKEN", ""},
+		{huggingFace, "HUGGING_FACE_HUB_TOKEN", ""},
+		{huggingFace, "MODELSCOPE_API_TOKEN", "with the key token or HF_TOKEN"},
+		{huggingFace, "", "may read it (the source's secret)"},
+		{modelScope, "MODELSCOPE_API_TOKEN", ""},
+		{modelScope, "HF_TOKEN", "with the key token or MODELSCOPE_API_TOKEN"},
+		{modelScope, "", "may read it (the source's secret)"},
+	} {
+		spec := tc.spec.DeepCopy()
+		if tc.key != "" {
+			SetSecretName(spec, "hub")
+		}
+		opened, err := (Opener{}).Open(wait.Context(t), spec, func(context.Context) (map[string][]byte, error) {
+			return map[string][]byte{"token": nil, tc.key: []byte(modelhubtest.Token)}, nil
+		})
+		if err == nil {
+			_, err = opened.List(wait.Context(t))
+			opened.(interface{ Close() }).Close()
+		}
+		if (err == nil) != (tc.want == "") || err != nil && !strings.Contains(err.Error(), tc.want) || LoginMayHelp(err) != (tc.key == "") {
+			t.Errorf("the key %q: %v, want %q", tc.key, err, tc.want)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package sources
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/model/publish"
 )
@@ -25,6 +27,21 @@ func (e *Error) Error() string { return e.Err.Error() }
 
 // Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
+
+// LoginAdvice ends the condition's message if Pods have named a model without the Secret that it may need.
+const LoginAdvice = ". For a login, add secret=NAME to the annotation: the Pod's variables do not count"
+
+// LoginMayHelp reports whether a source has refused something that another login may get.
+func LoginMayHelp(err error) bool {
+	type knowing interface {
+		error
+		LoginMayHelp() bool
+	}
+	if known, ok := errors.AsType[knowing](err); ok {
+		return known.LoginMayHelp()
+	}
+	return registry.Classify(err) == registry.Denied
+}
 
 // Region returns the region of a source, "" if the spec names none.
 func Region(s *v1alpha1.ModelSource) string {

@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/podevent"
+	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/messages/tenant"
 )
@@ -74,20 +75,21 @@ func (r *request) describe(md *v1alpha1.ModelDistribution, enlarge string) note 
 		}
 		return note{reason: reasonPreparing, message: r.Address() + " is on its way to this cluster" + progress + explain}
 	}
+	cause, needsLogin := strings.CutSuffix(failed.Message, sources.LoginAdvice)
 	advice := ""
 	switch {
 	case enlarge != "" && strings.Contains(failed.Message, builtin.SizeValue):
 		advice = ". To make room, run `" + enlarge + "`"
 	case failed.Type != v1alpha1.ConditionSourceResolved, failed.Reason == conditions.ReasonNeedsRefresh:
-	case r.Secret == "":
-		advice = ". For a login, add secret=NAME to the annotation: the Pod's variables do not count"
-	default:
+	case r.Secret != "":
 		advice = fmt.Sprintf(". The Pod %s names the Secret %s", r.secretOf, r.Secret)
+	case needsLogin:
+		advice = sources.LoginAdvice
 	}
 	// The Event has to keep its end, and shoal explain shows the whole cause.
 	advice += explain
 	advice += tenant.WhoActs(failed.Message + advice)
-	cause := conditions.Truncate(failed.Message, max(conditions.MaxMessageBytes-len(advice), shortestCause))
+	cause = conditions.Truncate(cause, max(conditions.MaxMessageBytes-len(advice), shortestCause))
 	return note{reason: reasonFailed, message: cause + advice}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/controller/sources"
 )
 
 func TestPodHearsOfMissingSignature(t *testing.T) {
@@ -28,6 +29,22 @@ func TestPodHearsOfDelay(t *testing.T) {
 		var md v1alpha1.ModelDistribution
 		md.Status.Conditions = []metav1.Condition{{Type: v1alpha1.ConditionPackaged, Status: metav1.ConditionFalse, Reason: reason, Message: delay}}
 		if got := new(request).describe(&md, ""); got.reason != reasonPreparing || !strings.Contains(got.message, delay) {
+			t.Errorf("%+v", got)
+		}
+	}
+}
+
+func TestPodHearsOfLoginOnlyIfItHelps(t *testing.T) {
+	for message, want := range map[string]int{
+		"connection refused":                               0,
+		"it is gated" + sources.LoginAdvice:                1,
+		strings.Repeat("long ", 180) + sources.LoginAdvice: 1,
+	} {
+		var md v1alpha1.ModelDistribution
+		md.Status.Conditions = []metav1.Condition{{
+			Type: v1alpha1.ConditionSourceResolved, Status: metav1.ConditionFalse, Reason: "SourceFailed", Message: message,
+		}}
+		if got := new(request).describe(&md, ""); strings.Count(got.message, "secret=NAME") != want {
 			t.Errorf("%+v", got)
 		}
 	}

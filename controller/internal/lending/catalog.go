@@ -61,9 +61,10 @@ type Public struct {
 	// Choice identifies the options that have chosen the files.
 	Choice digest.Digest `json:"choice"`
 	// Probe is the largest file, which a gated model does not show.
-	Probe   string      `json:"probe"`
-	Rules   model.Rules `json:"rules"`
-	LeftOut string      `json:"leftOut,omitempty"`
+	Probe    string      `json:"probe"`
+	Rules    model.Rules `json:"rules"`
+	LeftOut  string      `json:"leftOut,omitempty"`
+	Verified string      `json:"verified,omitempty"`
 }
 
 // Catalog is safe for concurrent use. A nil Catalog shares nothing.
