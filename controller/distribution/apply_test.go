@@ -89,6 +89,7 @@ func TestReadableErrors(t *testing.T) {
 			invalid("spec.targets.registries[0]", `Invalid value: {"options":{"type":"ACR"}}: give options.region`),
 			invalid("spec.targets.registries[1]", "Invalid value: give namespace"),
 			invalid("spec.modelSource", `Invalid value: "object": give exactly one source`),
+			invalid("spec.modelSource.huggingFace.revision", `Invalid value: "string": give a branch`),
 			invalid("spec.nodes", "Invalid value: 0: should be at least 1"),
 			invalid("<nil>", `Invalid value: "null": some rules were not checked`),
 			metav1.StatusCause{Type: metav1.CauseTypeFieldValueRequired, Field: "spec.modelVersion", Message: "Required value"}),
@@ -97,6 +98,7 @@ func TestReadableErrors(t *testing.T) {
 				"\n  spec.targets.registries[0]: give options.region" +
 				"\n  spec.targets.registries[1]: give namespace" +
 				"\n  spec.modelSource: give exactly one source" +
+				"\n  spec.modelSource.huggingFace.revision: give a branch" +
 				"\n  spec.nodes: 0: should be at least 1" +
 				"\n  \"null\": some rules were not checked" +
 				"\n  spec.modelVersion: Required value"},

@@ -137,7 +137,9 @@ func splitInvalid(s string) (value, message string) {
 	if !ok {
 		return "", rest
 	}
-	if len(quoted) > maxValue || strings.ContainsAny(quoted[:1], "{[") || quoted == `"object"` || quoted == "null" {
+	// For a rule in CEL, some API servers put the name of the field's type in the place of its value.
+	isPlaceholder := slices.Contains([]string{`"object"`, `"array"`, `"string"`, `"integer"`, `"number"`, `"boolean"`, "null"}, quoted)
+	if len(quoted) > maxValue || strings.ContainsAny(quoted[:1], "{[") || isPlaceholder {
 		return "", message
 	}
 	return quoted, message
