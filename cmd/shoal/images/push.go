@@ -99,7 +99,7 @@ func pushCommand() *cobra.Command {
 			if err != nil {
 				return withFlagAdvice(err, "push")
 			}
-			return printPushed(cmd, args[1], res, asJSON)
+			return printPushed(cmd, args[1], res, publish.DescribeVerification(src.files, files), asJSON)
 		},
 	}
 	to.register(cmd, "", "the registry")
@@ -129,16 +129,23 @@ func withFlagAdvice(err error, verb string) error {
 	return err
 }
 
-func printPushed(cmd *cobra.Command, reference string, res *publish.PackResult, asJSON bool) error {
+// printPushed prints the result. verified is "" for a folder.
+func printPushed(cmd *cobra.Command, reference string, res *publish.PackResult, verified string, asJSON bool) error {
 	reused := ""
 	if res.LayersReused > 0 {
 		reused = fmt.Sprintf(" (%d reused)", res.LayersReused)
 	}
-	return printResult(cmd.OutOrStdout(), asJSON, map[string]any{
+	out := map[string]any{
 		"digest": res.Image.Index.Digest, "layers": len(res.Image.Layers),
 		"layers_reused": res.LayersReused, "bytes_read": res.BytesRead, "bytes_sent": res.BytesSent,
-	}, fmt.Sprintf("%s: %d layers%s, %s read, %s sent\n%s", reference, len(res.Image.Layers), reused,
-		table.Bytes(res.BytesRead), table.Bytes(res.BytesSent), res.Image.Index.Digest))
+	}
+	text := fmt.Sprintf("%s: %d layers%s, %s read, %s sent\n", reference, len(res.Image.Layers), reused,
+		table.Bytes(res.BytesRead), table.Bytes(res.BytesSent))
+	if verified != "" {
+		out["verified"] = verified
+		text += "verified: " + verified + "\n"
+	}
+	return printResult(cmd.OutOrStdout(), asJSON, out, text+res.Image.Index.Digest.String())
 }
 
 // defaultState returns Shoal's folder in the cache directory of the user.

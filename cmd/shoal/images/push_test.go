@@ -163,3 +163,18 @@ func TestCopyOfUnreadableSignatures(t *testing.T) {
 		r.run(true, "warning: the copy may lack signatures", append(args, "--allow-lost-signatures")...)
 	}
 }
+
+func TestPushSaysWhatIsVerified(t *testing.T) {
+	r := newSigningRig(t)
+	for server, want := range map[string]string{
+		"Xet V2":    "verified: 1 file by Xet's hash, 1 file by git's hash\n",
+		"no hashes": "verified: 2 files only by size\n",
+	} {
+		hub := modelhubtest.Start(modelhubtest.Config{Habits: modelhubtest.OtherServers()[server]})
+		defer hub.Close()
+		hub.Commit("acme/model", map[string][]byte{"config.json": []byte("{}"), "w.bin": make([]byte, 1000)})
+		t.Setenv("HF_ENDPOINT", hub.HuggingFace)
+		t.Setenv("HF_TOKEN", modelhubtest.Token)
+		r.run(true, want, "push", "hf://acme/model", r.ref, "--state", t.TempDir())
+	}
+}

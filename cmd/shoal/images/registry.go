@@ -8,6 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	"github.com/spf13/cobra"
 
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/ocilayout"
 	"github.com/shoal-project/shoal/internal/registry"
@@ -90,12 +91,19 @@ func (f *registryFlags) openImage(ctx context.Context, reference string, t *tran
 	return repo, err
 }
 
+const builtInAdvice = "%s is in a cluster's built-in registry, which has no address: only Shoal's own components read it. " +
+	"To get the files, mount the model's claim in a Pod, or add a registry of your own to spec.targets.registries " +
+	"of its ModelDistribution, and use the image there. To put a model into it, use shoal distribute"
+
 // checkReference also refuses a reference for which docker would use its default registry.
 func checkReference(reference string) error {
 	if layout, _ := ocilayout.Parse(reference); layout != nil {
 		return fmt.Errorf("%s is an OCI layout: bring it to a registry with shoal copy", reference)
 	}
 	ref, err := userinput.ParseReference(reference)
+	if err == nil && strings.EqualFold(ref.Registry, builtin.Host) {
+		return fmt.Errorf(builtInAdvice, reference)
+	}
 	if err == nil && !strings.ContainsAny(ref.Registry, ".:") && ref.Registry != "localhost" {
 		return fmt.Errorf("%s names no registry: write HOST/%s", reference, reference)
 	}

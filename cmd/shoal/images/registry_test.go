@@ -19,3 +19,10 @@ func TestOnlyCopyTakesALayout(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestBuiltInRegistryHasNoAddress(t *testing.T) {
+	_, err := new(registryFlags).openImage(t.Context(), "registry.shoal.internal/team/m:v1", nil)
+	if err == nil || !strings.Contains(err.Error(), "built-in registry") || !strings.Contains(err.Error(), "spec.targets.registries") {
+		t.Errorf("got %v", err)
+	}
+}
