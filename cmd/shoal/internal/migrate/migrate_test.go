@@ -317,3 +317,25 @@ func checkOutput(t *testing.T, text string) {
 		t.Errorf("a ModelDistribution has an unknown value:\n%s", result.text())
 	}
 }
+
+func TestLogins(t *testing.T) {
+	const streams, byName = "--model=s3://models/m, --load-format=runai_streamer", "--model=o/m"
+	const fromSecret = "{name: %s, valueFrom: {secretKeyRef: {name: login, key: %s}}}"
+	const roleNote = "role of the ServiceAccount reader or of the node does not carry over"
+	for name, tc := range map[string]struct{ args, env, note, secret string }{
+		"a role":         {args: streams, note: roleNote},
+		"a key":          {args: streams, env: fmt.Sprintf(fromSecret, "AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY_ID"), secret: "login"},
+		"a public model": {args: byName},
+		"HF_TOKEN":       {args: byName, env: fmt.Sprintf(fromSecret, "HF_TOKEN", "HF_TOKEN"), secret: "login"},
+		"another key":    {args: byName, env: fmt.Sprintf(fromSecret, "HF_TOKEN", "password"), note: "key token or HF_TOKEN"},
+	} {
+		pod := fmt.Sprintf("serviceAccountName: reader, containers: [{name: c, image: vllm/vllm-openai, args: [%s], env: [%s]}]", tc.args, tc.env)
+		result, err := migrate(t, deployment(pod), Options{})
+		notes := strings.Join(result.Notes, "\n")
+		if err != nil || !strings.Contains(notes, tc.note) || strings.Contains(notes, "--secret") != (tc.note != "") {
+			t.Errorf("%s: %v, with the notes:\n%s", name, err, notes)
+		} else if got := summary(t, result); strings.Contains(got, "secret:login") != (tc.secret != "") {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/model/source/modelhub"
 )
 
 // originKind is a kind of source, by the scheme that shoal push has for it.
@@ -119,20 +120,49 @@ func (m *migration) findSecret(c *corev1.Container, o origin) string {
 			continue
 		}
 		ref := e.ValueFrom.SecretKeyRef
-		if o.isHub() && isCredential && ref.Key == "token" || slices.Contains(secretKeys[o.kind], strings.ToLower(ref.Key)) {
+		if o.isLoginKey(ref.Key, isCredential) {
 			return ref.Name
 		}
 	}
 	if hasCredentials {
 		m.noteOtherCredentials("the container "+c.Name, o)
+	} else if o.kind == s3 || o.kind == oss {
+		m.noteRole(o)
 	}
 	return ""
 }
 
+// isLoginKey reports whether Shoal finds a login under the key of a Secret. isCredential says
+// whether the container puts that key into a variable for logins.
+func (o origin) isLoginKey(key string, isCredential bool) bool {
+	switch o.kind {
+	case huggingFace:
+		return isCredential && slices.Contains(modelhub.HuggingFaceSecretKeys(), key)
+	case modelScope:
+		return isCredential && slices.Contains(modelhub.ModelScopeSecretKeys(), key)
+	}
+	return slices.Contains(secretKeys[o.kind], strings.ToLower(key))
+}
+
+// noteRole is for a Pod that reads a bucket without credentials. A manifest need not show its role:
+// the cloud can bind one to any ServiceAccount, or to the node.
+func (m *migration) noteRole(o origin) {
+	account := cmp.Or(m.pod.ServiceAccountName, m.pod.DeprecatedServiceAccount, "default")
+	m.note("a cloud role of the ServiceAccount %s or of the node does not carry over, because Shoal's hub reads the bucket: "+
+		"unless that is public, give --secret with a Secret of this namespace that has the %s, "+
+		"or give the hub a role and add this namespace to the chart's value hub.roles.namespaces", account, o.describeKeys())
+}
+
+func (o origin) describeKeys() string {
+	return map[originKind]string{
+		oss: "keys akId and akSecret", s3: "keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+		huggingFace: "key token or HF_TOKEN", modelScope: "key token or MODELSCOPE_API_TOKEN",
+	}[o.kind]
+}
+
 func (m *migration) noteOtherCredentials(holder string, o origin) {
-	keys := map[originKind]string{oss: "keys akId and akSecret", s3: "keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"}
 	m.note("%s has credentials that Shoal cannot take over: unless the model is public or the hub's role can read it, "+
-		"give --secret with a Secret of this namespace that has the %s", holder, cmp.Or(keys[o.kind], "key token"))
+		"give --secret with a Secret of this namespace that has the %s", holder, o.describeKeys())
 }
 
 // The rules of the API's fields. The output must not fail at the API server.
