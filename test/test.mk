@@ -370,21 +370,30 @@ $(KERNEL)/installed:
 	touch $@
 
 # Tests push, copy and pull with real servers of other projects, and our imitation of Hugging Face with its own client.
-# Needs Debian, micromamba and npm. It needs root only if skopeo or the package lists are missing.
+# Needs Debian, micromamba, npm, git and Python. It needs root only if skopeo or the package lists are missing.
 # make test-thirdparty ARGS="-run TestProxy -v"
 HUB_CLIENT := bin/hub-client
 AZURITE := bin/azurite
+HUBS := bin/hubs
 FAKE_GCS := bin/fakegcs/fake-gcs-server
 .PHONY: test-thirdparty
-test-thirdparty: bin/shoal $(THIRDPARTY)/installed $(HUB_CLIENT)/installed $(AZURITE)/installed $(FAKE_GCS) #: test with buckets, registries and proxies of other projects
+test-thirdparty: bin/shoal $(THIRDPARTY)/installed $(HUB_CLIENT)/installed $(HUBS)/installed $(AZURITE)/installed $(FAKE_GCS) #: test with buckets, registries, model hubs and proxies of other projects
 	@command -v skopeo >/dev/null || { apt-get update -qq && apt-get install -qq -y --no-install-recommends skopeo; }
 	$(WITH_SHOAL) SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) SHOAL_HUB_CLIENT=$(CURDIR)/$(HUB_CLIENT) \
-	  SHOAL_AZURITE=$(CURDIR)/$(AZURITE) SHOAL_FAKE_GCS=$(CURDIR)/$(FAKE_GCS) \
+	  SHOAL_AZURITE=$(CURDIR)/$(AZURITE) SHOAL_FAKE_GCS=$(CURDIR)/$(FAKE_GCS) SHOAL_HUBS=$(CURDIR)/$(HUBS) \
 	  $(GOTEST) -timeout 20m -count 1 ./test/thirdparty ./internal/testkit/modelhubtest $(ARGS)
 	SHOAL_THIRDPARTY=$(CURDIR)/$(THIRDPARTY) $(GOTEST) -timeout 20m -count 1 ./internal/builtin/server -run SeaweedFS $(ARGS)
 
 $(HUB_CLIENT)/installed:
 	npm install --prefix $(@D) --ignore-scripts --no-audit --no-fund @huggingface/hub@2.17.11
+	touch $@
+
+# The mirror Olah, and two versions of huggingface_hub, which list a model's files in different ways.
+$(HUBS)/installed: .python-version
+	python$$(cat .python-version) -m venv --clear $(@D)/new
+	$(@D)/new/bin/pip install --quiet olah==0.5.6 huggingface_hub==2.10.0 hf_xet==1.9.0
+	python$$(cat .python-version) -m venv --clear $(@D)/old
+	$(@D)/old/bin/pip install --quiet huggingface_hub==0.36.2
 	touch $@
 
 $(AZURITE)/installed:
