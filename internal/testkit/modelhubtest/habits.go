@@ -136,7 +136,7 @@ func OtherServers() map[string]Habits {
 		"no expand":                    {RefusesExpand: true},
 		"no tree":                      {LacksRoute: "tree"},
 		"no tree, no redirects":        {LacksRoute: "tree", ETag: HubID},
-		"no tree, no lengths":          {LacksRoute: "tree", ETag: HubID, NoLength: true},
+		"no sizes, no lengths":         {NoSizes: true, NoLFS: true, ETag: HubID, NoLength: true},
 		"no files in folders":          {NotRecursive: true},
 		"no lfs":                       {NoLFS: true},
 		"no sizes":                     {NoSizes: true, NoLFS: true},
