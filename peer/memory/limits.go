@@ -51,7 +51,10 @@ func (l limits) room(cached, reserve int64) int64 {
 }
 
 // readLimits reads the current limits from the kernel. It is cheap enough to call it every second.
-func readLimits() (limits, error) {
+func readLimits() (limits, error) { return readLimitsOf(filesV2) }
+
+// readLimitsOf is readLimits for the limits that v2 names.
+func readLimitsOf(v2 cgroupFiles) (limits, error) {
 	f, err := os.Open("/proc/meminfo")
 	if err != nil {
 		return nil, fmt.Errorf("how much memory is free: %w", err)
@@ -65,7 +68,7 @@ func readLimits() (limits, error) {
 	if err != nil {
 		return limits{machine}, nil //nolint:nilerr // a kernel without cgroups
 	}
-	return append(cgroupLimits("/sys/fs/cgroup", string(own)), machine), nil
+	return append(cgroupLimits("/sys/fs/cgroup", string(own), v2), machine), nil
 }
 
 // parseMeminfo reads /proc/meminfo (proc_meminfo(5)).
@@ -96,21 +99,29 @@ func readFields(r io.Reader, want map[string]*int64) error {
 }
 
 // cgroupFiles are the names of a cgroup's files and of a field in memory.stat.
-type cgroupFiles struct{ limit, usage, inactive string }
+type cgroupFiles struct {
+	limits          []string // the lowest one counts
+	usage, inactive string
+}
 
 var (
-	filesV1 = cgroupFiles{"memory.limit_in_bytes", "memory.usage_in_bytes", "total_inactive_file"}
-	filesV2 = cgroupFiles{"memory.max", "memory.current", "inactive_file"}
+	filesV1 = cgroupFiles{[]string{"memory.limit_in_bytes"}, "memory.usage_in_bytes", "total_inactive_file"}
+	// The kernel drops pages from memory.high on, so a larger model would push itself out. A kubelet with
+	// memoryThrottlingFactor sets it also for a container without a limit (Kubernetes,
+	// pkg/kubelet/kuberuntime/kuberuntime_container_linux.go).
+	filesV2 = cgroupFiles{[]string{"memory.max", "memory.high"}, "memory.current", "inactive_file"}
+	// hardFilesV2 leaves out memory.high, which says nothing about the kubelet's thresholds.
+	hardFilesV2 = cgroupFiles{[]string{"memory.max"}, filesV2.usage, filesV2.inactive}
 )
 
 // cgroupLimits returns the limits of this process's cgroup and of the cgroups above it. A page is charged to the cgroup
 // that reads it first. On Kubernetes, one of these cgroups is that of all Pods. own is the content of
 // /proc/self/cgroup.
-func cgroupLimits(root, own string) (all limits) {
+func cgroupLimits(root, own string, v2 cgroupFiles) (all limits) {
 	for line := range strings.Lines(own) { // cgroups(7): ID:CONTROLLERS:PATH, without controllers for v2
 		_, rest, _ := strings.Cut(strings.TrimSpace(line), ":")
 		controllers, path, _ := strings.Cut(rest, ":")
-		top, files := root, filesV2
+		top, files := root, v2
 		switch controllers {
 		case "":
 		case "memory":
@@ -132,8 +143,13 @@ func cgroupLimits(root, own string) (all limits) {
 
 // readLimit returns the limit of the cgroup dir. ok is false if it has none.
 func (c cgroupFiles) readLimit(dir string) (l limit, ok bool) {
-	total, ok := readNumber(filepath.Join(dir, c.limit))
-	if !ok || total > 1<<50 { // no limit is "max" in v2, and a number of about 2^63 in v1
+	total := int64(math.MaxInt64)
+	for _, name := range c.limits {
+		if n, ok := readNumber(filepath.Join(dir, name)); ok {
+			total = min(total, n)
+		}
+	}
+	if total > 1<<50 { // no limit is "max" in v2, and a number of about 2^63 in v1
 		return l, false
 	}
 	usage, ok := readNumber(filepath.Join(dir, c.usage))

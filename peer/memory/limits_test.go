@@ -71,7 +71,7 @@ func TestCcgroupLimits(t *testing.T) {
 		"not a cgroup":     {"nonsense", nil},
 		"out of the mount": {"0::/../../kubepods\n", limits{{100, 300, 1000}}},
 	} {
-		if got := cgroupLimits(root, c.own); !slices.Equal(got, c.want) {
+		if got := cgroupLimits(root, c.own, filesV2); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
 	}
@@ -86,8 +86,32 @@ func TestLimitOfCgroupNamespace(t *testing.T) {
 		}
 	}
 	for _, own := range []string{"0::/\n", "0::/init.scope\n"} {
-		if got := cgroupLimits(root, own); !slices.Equal(got, limits{{100, 300, 1000}}) {
+		if got := cgroupLimits(root, own, filesV2); !slices.Equal(got, limits{{100, 300, 1000}}) {
 			t.Errorf("%q: %v", own, got)
+		}
+	}
+}
+
+func TestMemoryHigh(t *testing.T) {
+	for name, c := range map[string]struct {
+		max, high  string
+		want, hard limits
+	}{
+		"a container without a limit": {"max", "950", limits{{50, 300, 950}}, nil},
+		"below the limit":             {"1000", "950", limits{{50, 300, 950}}, limits{{100, 300, 1000}}},
+		"above the limit":             {"1000", "2000", limits{{100, 300, 1000}}, limits{{100, 300, 1000}}},
+		"exceeded":                    {"max", "800", limits{{0, 300, 800}}, nil},
+		"not set":                     {"max", "max", nil, nil},
+	} {
+		root := t.TempDir()
+		for file, text := range map[string]string{"max": c.max, "high": c.high, "current": "900", "stat": "inactive_file 300"} {
+			if err := os.WriteFile(filepath.Join(root, "memory."+file), []byte(text+"\n"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		got, hard := cgroupLimits(root, "0::/\n", filesV2), cgroupLimits(root, "0::/\n", hardFilesV2)
+		if !slices.Equal(got, c.want) || !slices.Equal(hard, c.hard) {
+			t.Errorf("%s: %v with the hard limits %v, want %v and %v", name, got, hard, c.want, c.hard)
 		}
 	}
 }

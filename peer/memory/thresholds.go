@@ -38,10 +38,10 @@ func (l limits) spare(t Thresholds) int64 {
 	return l.above(t).available()
 }
 
-// Sizes returns the memory limits of this process's cgroup and of those above it, and last the size of the machine's
+// Sizes returns the hard memory limits of this process's cgroup and of those above it, and last the size of the machine's
 // memory. All are bytes.
 func Sizes() ([]int64, error) {
-	all, err := readLimits()
+	all, err := readLimitsOf(hardFilesV2)
 	var sizes []int64
 	for _, l := range all {
 		sizes = append(sizes, l.size)
