@@ -20,8 +20,9 @@ type connections struct {
 	counts map[string]int // by address
 }
 
-// add adds a connection. The caller calls remove when the connection is closed, or no longer counts.
-func (c *connections) add(conn net.Conn) (remove func()) {
+// add adds a connection. The caller calls remove when the connection is closed, or no longer counts. If ok is
+// false, there is no room for this connection, and the caller closes it.
+func (c *connections) add(conn net.Conn) (remove func(), ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.counts == nil {
@@ -30,9 +31,10 @@ func (c *connections) add(conn net.Conn) (remove func()) {
 	address := remoteHost(conn)
 	c.conns = append(c.conns, conn)
 	c.counts[address]++
+	var lost net.Conn
 	switch {
 	case c.counts[address] > c.hostLimit:
-		c.closeOne(address)
+		lost = c.forgetOne(address)
 	case len(c.conns) > c.limit:
 		most := address
 		for other, n := range c.counts {
@@ -40,17 +42,20 @@ func (c *connections) add(conn net.Conn) (remove func()) {
 				most = other
 			}
 		}
-		c.closeOne(most)
+		lost = c.forgetOne(most)
+	}
+	if lost != nil && lost != conn {
+		go lost.Close() // a TLS connection sends a last message, which can block
 	}
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.forget(conn)
-	}
+	}, lost != conn
 }
 
-// closeOne closes a connection from an address. The caller holds c.mu.
-func (c *connections) closeOne(address string) {
+// forgetOne removes a connection from an address, and returns it. The caller holds c.mu.
+func (c *connections) forgetOne(address string) net.Conn {
 	var all []net.Conn
 	for _, conn := range c.conns {
 		if remoteHost(conn) == address {
@@ -62,7 +67,7 @@ func (c *connections) closeOne(address string) {
 		lost = all[len(all)-1]
 	}
 	c.forget(lost)
-	go lost.Close() // a TLS connection sends a last message, which can block
+	return lost
 }
 
 // forget removes a connection from the counts, if it is there. The caller holds c.mu.

@@ -67,7 +67,11 @@ func (s *sharedListener) acceptAll() {
 			continue
 		}
 		failures = 0
-		remove := s.newConns.add(conn)
+		remove, ok := s.newConns.add(conn)
+		if !ok {
+			go conn.Close() // a TLS connection sends a last message, which can block
+			continue
+		}
 		go func() {
 			defer remove()
 			s.dispatch(conn)
@@ -92,12 +96,29 @@ func (s *sharedListener) dispatch(conn net.Conn) {
 		}
 		accepted, counted = s.bitTorrent, &s.peerConns
 	}
-	remove := counted.add(conn)
+	remove, ok := counted.add(conn)
+	if !ok {
+		if first[0] != bitTorrentByte {
+			s.answerFull(conn)
+		}
+		_ = conn.Close()
+		return
+	}
 	select {
 	case accepted <- &startedConn{conn, first, remove}:
 	case <-s.ended:
 		remove()
 		_ = conn.Close()
+	}
+}
+
+// answerFull tells an HTTP client that there is no room for its connection. Without an answer, its node would blame a
+// firewall (package reach). The client then hangs up first, because closing with an unread request sends a reset.
+func (s *sharedListener) answerFull(conn net.Conn) {
+	const answer = "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+	_ = conn.SetDeadline(time.Now().Add(s.firstByteTime))
+	if _, err := io.WriteString(conn, answer); err == nil {
+		_, _ = io.CopyN(io.Discard, conn, 64<<10) // more than any request
 	}
 }
 

@@ -144,7 +144,9 @@ func TestConnectionLimits(t *testing.T) {
 		var conns []net.Conn
 		for _, address := range c.come {
 			conns = append(conns, &fakeConn{address: address, closed: closed})
-			c.connections.add(conns[len(conns)-1])
+			if _, ok := c.connections.add(conns[len(conns)-1]); !ok {
+				_ = conns[len(conns)-1].Close()
+			}
 		}
 		if lost := wait.Receive(t, "a connection is closed", closed); lost != c.loser || slices.Contains(c.connections.conns, conns[c.position]) || len(c.connections.conns) != len(conns)-1 {
 			t.Errorf("%s: a connection from %s was closed, %d are left; want connection %d from %s to be closed", name, lost, len(c.connections.conns), c.position, c.loser)
