@@ -120,10 +120,20 @@ func listen(ctx context.Context, ip, port string) (serve func(), err error) {
 	l, err := (&net.ListenConfig{}).Listen(ctx, network, hostPort)
 	return func() {
 		context.AfterFunc(ctx, func() { l.Close() })
+		var calls sync.WaitGroup
+		defer calls.Wait()
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
-			conn.Close()
+			calls.Go(func() { serveCall(conn) })
 		}
 	}, err
+}
+
+func serveCall(conn net.Conn) {
+	defer conn.Close()
+	_ = conn.SetDeadline(time.Now().Add(callTimeout))
+	if _, err := io.ReadFull(conn, make([]byte, len(question))); err == nil {
+		_, _ = io.WriteString(conn, answer) // the caller reports a missing answer
+	}
 }
 
 func servePackets(ctx context.Context, conn net.PacketConn) {
@@ -160,6 +170,7 @@ func callAll(ctx context.Context, ports map[string][]string) map[string][]string
 	return failed
 }
 
+// call needs an answer also over TCP, because some firewalls let a connection open, and then reset it or drop its data.
 func call(ctx context.Context, ip, port string) error {
 	network, hostPort := address(ip, port)
 	conn, err := (&net.Dialer{Timeout: callTimeout}).DialContext(ctx, network, hostPort)
@@ -167,12 +178,9 @@ func call(ctx context.Context, ip, port string) error {
 		return err
 	}
 	defer conn.Close()
-	if network != "udp" {
-		return nil
-	}
 	_, err = io.WriteString(conn, question)
 	if err = errors.Join(err, conn.SetDeadline(time.Now().Add(callTimeout))); err == nil {
-		_, err = conn.Read(make([]byte, len(answer)))
+		_, err = io.ReadFull(conn, make([]byte, len(answer)))
 	}
 	return err
 }
