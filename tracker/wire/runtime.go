@@ -20,21 +20,22 @@ func (p Problem) On(runtime string) (_ Problem, ok bool) {
 }
 
 // affects compares versions. For example, ContainerdBefore "2.2" affects containerd://2.1.4, but not containerd://2.2.0.
+// A limit may also be a patch release, such as "2.4.4".
 func (p Problem) affects(runtime string) bool {
-	version, ok := majorMinor(strings.TrimPrefix(runtime, "containerd://"))
+	version, ok := numbersOf(strings.TrimPrefix(runtime, "containerd://"))
 	if !ok {
 		return true
 	}
-	if since, ok := majorMinor(p.ContainerdSince); ok && slices.Compare(version, since) < 0 {
+	if since, ok := numbersOf(p.ContainerdSince); ok && slices.Compare(version, since) < 0 {
 		return false
 	}
-	before, ok := majorMinor(p.ContainerdBefore)
+	before, ok := numbersOf(p.ContainerdBefore)
 	return !ok || slices.Compare(version, before) < 0
 }
 
-// majorMinor returns the first two numbers of a version.
-func majorMinor(version string) (numbers []int, ok bool) {
-	var major, minor int
-	_, err := fmt.Sscanf(strings.TrimPrefix(version, "v"), "%d.%d", &major, &minor)
-	return []int{major, minor}, err == nil
+// numbersOf returns the three numbers of a version. The third one may be missing, and is then 0.
+func numbersOf(version string) (numbers []int, ok bool) {
+	var major, minor, patch int
+	count, _ := fmt.Sscanf(strings.TrimPrefix(version, "v"), "%d.%d.%d", &major, &minor, &patch)
+	return []int{major, minor, patch}, count >= 2
 }
