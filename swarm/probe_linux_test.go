@@ -152,6 +152,71 @@ func TestProbeOfBusyNode(t *testing.T) {
 	})
 }
 
+// cutAfter passes on so many bytes of the node. Then it resets the connection, or closes it in the normal way.
+func cutAfter(bytes int64, reset bool) func(prober, node net.Conn) {
+	return func(prober, node net.Conn) {
+		var forth sync.WaitGroup
+		defer forth.Wait()
+		forth.Go(func() {
+			_, _ = io.Copy(node, prober)
+			_ = node.Close()
+		})
+		_, _ = io.CopyN(prober, node, bytes)
+		if conn := prober.(*net.TCPConn); reset {
+			_ = conn.SetLinger(0)
+			_ = conn.Close()
+		} else {
+			_ = conn.CloseWrite()
+		}
+	}
+}
+
+func TestProbeFindsCutConnections(t *testing.T) {
+	for name, tt := range map[string]struct {
+		bytes       int64
+		reset       bool
+		short, long reach.Kind
+	}{
+		"closed at once":           {0, false, reach.Cut, reach.Cut},
+		"reset within a handshake": {100, true, reach.Cut, reach.Cut},
+		"reset after it":           {8 << 10, true, reach.Cut, reach.Cut},
+		"closed after it":          {8 << 10, false, reach.Cut, reach.Cut},
+		"reset within a piece":     {1 << 20, true, 0, reach.Cut},
+		"a sound link":             {1 << 30, true, 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withAndWithoutTLS(t, func(t *testing.T, s *swarmUnderTest) {
+				addr, prober := probed(t, s, nil)
+				prober.Slack = wait.Patience
+				addr = relay(t, addr, cutAfter(tt.bytes, tt.reset))
+				if got := prober.Probe(wait.Context(t), "n1", addr); got.Kind != tt.short {
+					t.Errorf("got %+v, want kind %d", got, tt.short)
+				}
+				if got := prober.ProbeLong(wait.Context(t), "n1", addr); got.Kind != tt.long {
+					t.Errorf("a long probe: got %+v, want kind %d", got, tt.long)
+				}
+			})
+		})
+	}
+}
+
+// A node without room for a connection does not look like a firewall.
+func TestProbeOfFullNode(t *testing.T) {
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	full := newSharedListener(l, wait.Patience)
+	defer full.Close()
+	for range maxRangeConnsPerHost {
+		full.rangeConns.add(&fakeConn{address: "127.0.0.1"})
+	}
+	prober := reach.Prober{Slack: wait.Patience}
+	if got := prober.ProbeLong(wait.Context(t), "n1", l.Addr().String()); got.Kind != 0 {
+		t.Errorf("got %+v", got)
+	}
+}
+
 func TestProbeChecksTheCertificate(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, s *swarmUnderTest) {
 		if s.ca == "" {

@@ -16,6 +16,7 @@ import (
 	"net/netip"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
@@ -28,6 +29,8 @@ const (
 	exchangeTime = 10 * time.Second
 	// stallTime is how long an exchange may take before a second one with small packets begins.
 	stallTime = time.Second
+	// cutTime is how soon a connection has to end to count as Cut. A busy node closes one that has waited for 5 seconds.
+	cutTime = 3 * time.Second
 	// smallSegment is the size of TCP segments that every network carries (RFC 9293, section 3.7.1).
 	smallSegment = 536
 	// burst is how many bytes are sent at once. They fill a jumbo frame of 9,000 bytes.
@@ -37,6 +40,8 @@ const (
 	// healthyEvery is how often a node without a known failure is probed. A probe moves about 45 KiB, and traffic
 	// between zones is paid for.
 	healthyEvery = 30 * time.Second
+	// longRounds is how many bursts a long probe exchanges over one connection. The other node sends about 1 MiB.
+	longRounds = 48
 )
 
 // Prober proves that data moves to and from the port on which other nodes exchange pieces.
@@ -86,23 +91,50 @@ func (p *Prober) Probe(ctx context.Context, name, addr string) Cause {
 	if err != nil {
 		return Cause{Kind: Closed}
 	}
-	large := make(chan error, 1)
-	running.Go(func() { large <- p.exchange(ctx, conn, name) })
+	opened, large := time.Now(), make(chan Cause, 1)
+	running.Go(func() {
+		if err := p.exchange(ctx, conn, name, 1); isCut(err) && time.Since(opened) < cutTime+p.Slack {
+			large <- Cause{Kind: Cut}
+		} else {
+			large <- causeOf(err, name)
+		}
+	})
 	select {
-	case err := <-large:
-		return causeOf(err, name)
+	case cause := <-large:
+		return cause
 	case <-time.After(stallTime):
 	}
 	began := time.Now()
 	if err := p.exchangeSmallPackets(ctx, name, addr); err != nil {
-		return causeOf(<-large, name)
+		return <-large
 	}
 	select {
-	case err := <-large:
-		return causeOf(err, name)
+	case cause := <-large:
+		return cause
 	case <-time.After(2*stallTime + 4*time.Since(began) + p.Slack):
 		return Cause{Kind: LargePacketsLost}
 	}
+}
+
+// ProbeLong is Probe, and also finds a firewall that ends connections only after they have carried more data. A slow link
+// may not carry all of it in time, which is no failure.
+func (p *Prober) ProbeLong(ctx context.Context, name, addr string) Cause {
+	if cause := p.Probe(ctx, name, addr); cause.Kind != 0 {
+		return cause
+	}
+	ctx, cancel := context.WithTimeout(ctx, exchangeTime+p.Slack)
+	defer cancel()
+	conn, err := p.dialer().DialContext(ctx, "tcp", addr)
+	if err == nil && isCut(p.exchange(ctx, conn, name, longRounds)) {
+		return Cause{Kind: Cut}
+	}
+	return Cause{}
+}
+
+// isCut reports whether the other side, or something on the way, has ended a connection.
+func isCut(err error) bool {
+	return errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
+		errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 func (p *Prober) dialer() *net.Dialer {
@@ -120,11 +152,11 @@ func (p *Prober) exchangeSmallPackets(ctx context.Context, name, addr string) er
 	if err != nil {
 		return err
 	}
-	return p.exchange(ctx, conn, name)
+	return p.exchange(ctx, conn, name, 1)
 }
 
-// exchange sends a burst, receives one, and closes the connection.
-func (p *Prober) exchange(ctx context.Context, raw net.Conn, name string) error {
+// exchange sends a burst and receives one in each round, and closes the connection.
+func (p *Prober) exchange(ctx context.Context, raw net.Conn, name string, rounds int) error {
 	defer raw.Close()
 	defer context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Now()) })()
 	conn := raw
@@ -145,16 +177,25 @@ func (p *Prober) exchange(ctx context.Context, raw net.Conn, name string) error 
 		}
 		conn = secure
 	}
-	if _, err := io.WriteString(conn, request()); err != nil {
-		return err
+	for range rounds {
+		if isLast, err := exchangeBurst(conn); err != nil || isLast {
+			return err
+		}
 	}
+	return nil
+}
+
+// exchangeBurst is one round. isLast means that the node takes no further request, as when it has too many connections.
+func exchangeBurst(conn net.Conn) (isLast bool, err error) {
+	// After a failed write, the read fails too, or finds the reason: a node that refuses a certificate says so, and closes.
+	_, _ = io.WriteString(conn, request())
 	answer, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, maxAnswer)), nil)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer answer.Body.Close()
 	_, err = io.Copy(io.Discard, answer.Body)
-	return err
+	return answer.Close, err
 }
 
 // request returns a long request that gets a long answer from the nodes of all releases, also from those without

@@ -13,11 +13,13 @@ import (
 func TestSuspects(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
-		attempts string // every ten seconds: a = fails while alive, d = no sign of life, b = busy, . = succeeds
+		attempts string // every ten seconds: a = fails while alive, c = cut off while alive, d = no sign of life, b = busy, . = succeeds
 		sure     bool
 	}{
 		{"a firewall", "aaa", true},
+		{"a firewall that resets connections", "ccc", true},
 		{"a restart", "adda.", false},
+		{"a restart that ends connections", "cddc.", false},
 		{"restarts in a row", "adadadad", false},
 		{"a dead node that is still listed", "ddddddddd", false},
 		{"all ports are closed", "ddddddddddddd", true},
@@ -32,6 +34,8 @@ func TestSuspects(t *testing.T) {
 			switch attempt {
 			case '.':
 				s.Forget("n")
+			case 'c':
+				s.Note("n", Failure{Alive: true, Cause: Cause{Kind: Cut}}, now)
 			case 'b':
 				s.Note("n", Failure{Alive: true, Cause: Cause{Kind: NoData}}, now)
 			default:

@@ -28,6 +28,7 @@ type Kind int
 const (
 	Closed           Kind = iota + 1 // no connection is accepted, or no UDP message answered
 	NoData                           // a connection is accepted, but no data moves, as with a frozen or very busy node
+	Cut                              // a connection is accepted, and then reset or closed without an answer
 	LargePacketsLost                 // data moves only in small packets
 	OtherNode                        // another node answers at the address
 	CertificateDates                 // one side takes the other's certificate for expired, or not valid yet
@@ -148,6 +149,9 @@ func (c Cause) remedy(ports string) string {
 	case LargePacketsLost:
 		return "small packets arrive, but large ones are lost: lower the MTU of the nodes to what the network or " +
 			"tunnel between them carries, or let its ICMP messages about too large packets through"
+	case Cut:
+		return "connections open, and are then reset or closed: let " + ports + " pass between all nodes, " +
+			"without limits, in each firewall, proxy or service mesh that inspects connections"
 	case NoData:
 		return "connections are accepted, but no data moves: check the load of both nodes, that they trust the " +
 			"same certificate authority, and any proxy or firewall between them"

@@ -78,7 +78,7 @@ func (g *Gossip) probe(ctx context.Context, p livePeer, withData bool) reach.Fai
 		f.Ports, f.Cause = append(f.Ports, reach.Port(addr, protocol)), reach.Cause{Kind: reach.Closed}
 	}
 	var moving sync.WaitGroup
-	var data reach.Cause
+	var data, api reach.Cause
 	if withData {
 		moving.Go(func() { data = g.prober.Probe(ctx, p.Name, p.Swarm) })
 	} else if !reach.Accepts(ctx, p.Swarm) {
@@ -87,8 +87,8 @@ func (g *Gossip) probe(ctx context.Context, p livePeer, withData bool) reach.Fai
 	if inv, err := g.requestInventory(ctx, p.Peer); err == nil {
 		f.Alive = true
 		g.others.merge(p.Name, inv)
-	} else if !reach.Accepts(ctx, p.API) { // an expired certificate is no closed port
-		closed(p.API, "TCP")
+	} else { // an expired certificate or a slow answer is no fault of the network
+		moving.Go(func() { api = g.prober.Probe(ctx, p.Name, p.API) })
 	}
 	if g.answersPing(ctx, p) {
 		f.Alive = true
@@ -96,11 +96,17 @@ func (g *Gossip) probe(ctx context.Context, p livePeer, withData bool) reach.Fai
 		closed(p.addr, "UDP")
 	}
 	moving.Wait()
+	if api.Kind == reach.Closed {
+		closed(p.API, "TCP")
+	}
 	switch {
 	case data.Kind == reach.Closed:
 		closed(p.Swarm, "TCP")
-	case data.Kind != 0 && len(f.Ports) == 0: // closed ports come first
+	case len(f.Ports) > 0: // closed ports come first
+	case data.Kind != 0:
 		f.Ports, f.Cause = []string{reach.Port(p.Swarm, "TCP")}, data
+	case api.Kind == reach.Cut || api.Kind == reach.NoData: // the other kinds concern both ports
+		f.Ports, f.Cause = []string{reach.Port(p.API, "TCP")}, api
 	}
 	return f
 }

@@ -68,6 +68,45 @@ func TestClosedPort(t *testing.T) {
 	awaitReport("")
 }
 
+// A firewall lets the connections to one port open, and then resets them.
+func TestResetConnections(t *testing.T) {
+	for name, filter := range map[string]func(c *Config, addr string){
+		"pieces":    func(c *Config, addr string) { c.Swarm = addr },
+		"inventory": func(c *Config, addr string) { c.API = addr },
+	} {
+		t.Run(name, func(t *testing.T) {
+			firewall, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+			if err != nil {
+				t.Fatal(err)
+			}
+			var resetting sync.WaitGroup
+			defer resetting.Wait()
+			defer firewall.Close()
+			resetting.Go(func() {
+				for conn, err := firewall.Accept(); err == nil; conn, err = firewall.Accept() {
+					_, _ = conn.Read(make([]byte, 1))
+					_ = conn.Close() // with unread data, this is a reset
+				}
+			})
+			open, _ := listen(t, "127.0.0.1:0")
+			a := start(t, nil, "a", nil)
+			start(t, nil, "b", func(c *Config) {
+				c.Join, c.Swarm = []string{a.Addr()}, open.Addr().String()
+				filter(c, firewall.Addr().String())
+			})
+			wait.For(t, "a knows b", func() bool { return len(a.Peers()) == 2 })
+			wait.Until(t, func() error {
+				a.probePeers(wait.Context(t))
+				got := reach.Explain(a.failures(), "the ports")
+				if !strings.Contains(got, reach.Port(firewall.Addr().String(), "TCP")+" of b") || !strings.Contains(got, "then reset") {
+					return fmt.Errorf("a reports %q", got)
+				}
+				return nil
+			})
+		})
+	}
+}
+
 func TestDeadPeerIsNotReported(t *testing.T) {
 	t.Parallel()
 	a := start(t, nil, "a", nil)

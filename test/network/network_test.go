@@ -153,21 +153,24 @@ func (r region) awaitNoProblem() {
 func TestNodesThatCannotShare(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
-		filtered   int // the node that loses what it receives
+		filtered   int // the node that filters what it receives
 		rule, want string
 		gossip     bool
 	}{
-		"a tunnel":                  {0, "meta length > 1355", "MTU", false},
-		"a tunnel, with gossip":     {0, "meta length > 1355", "MTU", true},
-		"jumbo frames to the node":  {0, "meta length > 8900", "MTU", true},
-		"jumbo frames to the other": {1, "meta length > 8900", "MTU", true},
-		"a closed port":             {1, "tcp dport 7072", "allow TCP 7072", false},
+		"a tunnel":                  {0, "meta length > 1355 drop", "MTU", false},
+		"a tunnel, with gossip":     {0, "meta length > 1355 drop", "MTU", true},
+		"jumbo frames to the node":  {0, "meta length > 8900 drop", "MTU", true},
+		"jumbo frames to the other": {1, "meta length > 8900 drop", "MTU", true},
+		"a closed port":             {1, "tcp dport 7072 drop", "allow TCP 7072", false},
+		"resets":                    {1, "tcp dport 7072 tcp flags psh reject with tcp reset", "then reset", false},
+		"resets, with gossip":       {1, "tcp dport 7072 tcp flags psh reject with tcp reset", "then reset", true},
+		"resets after some data":    {1, "tcp dport 7072 ct bytes > 300000 reject with tcp reset", "then reset", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRegion(t)
 			both := []*testbed.Host{r.newHost(), r.newHost()}
 			r.runOn(both[tt.filtered], "nft", fmt.Sprintf(
-				"table inet t { chain c { type filter hook prerouting priority -500; ip saddr %s %s drop; }; }",
+				"table inet t { chain c { type filter hook input priority 0; ip saddr %s %s; }; }",
 				both[1-tt.filtered].IP, tt.rule))
 			keys := r.Path("gossip.keys")
 			must(t, os.WriteFile(keys, []byte(strings.Repeat("A", 43)+"=\n"), 0o600))

@@ -16,10 +16,14 @@ import (
 // CheckupEvery is how often Checkup.ProbeNeighbour and Checkup.LogChanges should be called.
 const CheckupEvery = 3 * time.Second
 
+// longProbeEvery is how often the neighbour gets a long probe. It is in the same zone, where traffic is usually free.
+const longProbeEvery = 10 * time.Minute
+
 // Prober tries other nodes. See reach.Prober.
 type Prober interface {
 	TakeTurn(now time.Time) bool
 	Probe(ctx context.Context, name, addr string) reach.Cause
+	ProbeLong(ctx context.Context, name, addr string) reach.Cause
 }
 
 // Checkup finds faults in the setup of a node: a neighbour that it cannot reach, a useless address, a wrong clock, and
@@ -30,9 +34,10 @@ type Checkup struct {
 	Prober Prober
 	Log    *slog.Logger
 
-	suspects reach.Suspects
-	probed   wire.Neighbour // the last one; only ProbeNeighbour uses it
-	logged   []string       // reasons; only LogChanges uses it
+	suspects   reach.Suspects
+	probed     wire.Neighbour // the last one; only ProbeNeighbour uses it
+	probedLong time.Time      // when the last long probe began; the same
+	logged     []string       // reasons; only LogChanges uses it
 
 	mu            sync.Mutex
 	reply         wire.ProgressReply // the last one
@@ -78,7 +83,11 @@ func (c *Checkup) ProbeNeighbour(ctx context.Context, now time.Time) (changed bo
 	canProbe := n.Addr != "" && isAlive && reach.IsRoutable(c.Listen)
 	if canProbe && (isSuspect || c.Prober.TakeTurn(now)) {
 		c.probed = n
-		if cause := c.Prober.Probe(ctx, n.Node, n.Addr); cause.Kind == 0 {
+		probe := c.Prober.Probe
+		if isSuspect || now.Sub(c.probedLong) >= longProbeEvery { // a short probe would clear a suspect too early
+			probe, c.probedLong = c.Prober.ProbeLong, now
+		}
+		if cause := probe(ctx, n.Node, n.Addr); cause.Kind == 0 {
 			c.suspects.Forget(key)
 		} else {
 			ports := []string{reach.Port(n.Addr, "TCP")}

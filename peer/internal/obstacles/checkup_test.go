@@ -1,6 +1,7 @@
 package obstacles
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -13,11 +14,16 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// link is a Prober whose probes all have the same result.
-type link struct{ reach.Cause }
+// link is a Prober whose probes all have the same result, unless long ones have their own.
+type link struct {
+	reach.Cause
+	long reach.Cause
+}
 
 func (*link) TakeTurn(time.Time) bool                             { return true }
 func (l *link) Probe(context.Context, string, string) reach.Cause { return l.Cause }
+
+func (l *link) ProbeLong(context.Context, string, string) reach.Cause { return cmp.Or(l.long, l.Cause) }
 
 func textOf(problems []wire.Problem) (text string) {
 	for _, p := range problems {
@@ -60,6 +66,41 @@ func TestNeighbourOfTheTracker(t *testing.T) {
 		isRight := strings.HasPrefix(got, "PeersUnreachable: cannot reach port 7072/TCP of n2 (10.0.0.2:7072)") && strings.Contains(got, "MTU")
 		if isRight != tt.shown || (got != "") != tt.shown {
 			t.Errorf("%s: %q", tt.name, got)
+		}
+	}
+}
+
+func TestFirewallThatLetsConnectionsOpen(t *testing.T) {
+	cut, silent := reach.Cause{Kind: reach.Cut}, reach.Cause{Kind: reach.NoData}
+	for _, tt := range []struct {
+		name   string
+		link   link
+		probes int // one every ten seconds
+		want   string
+	}{
+		{"resets", link{Cause: cut}, 3, "then reset or closed: let TCP 7072 pass"},
+		{"resets after more data", link{long: cut}, 3, "then reset or closed"},
+		{"silence", link{Cause: silent}, 13, "no data moves"},
+		{"a node that restarts", link{Cause: cut}, 2, ""},
+		{"a node that is busy for a while", link{Cause: silent}, 12, ""},
+	} {
+		c := Checkup{Listen: "10.0.0.1:7072", Prober: &tt.link}
+		now := time.Now()
+		probe := func() {
+			now = now.Add(10 * time.Second)
+			n := wire.Neighbour{Node: "n2", Addr: "10.0.0.2:7072", ReportedAt: now}
+			c.NoteReport(Exchange{Reply: wire.ProgressReply{Neighbour: n}})
+			c.ProbeNeighbour(t.Context(), now)
+		}
+		for range tt.probes {
+			probe()
+		}
+		if got := textOf(c.Add(nil, "")); !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
+			t.Errorf("%s: %q", tt.name, got)
+		}
+		tt.link = link{}
+		if probe(); len(c.Add(nil, "")) > 0 {
+			t.Errorf("%s: the problem outlasts its cause", tt.name)
 		}
 	}
 }
