@@ -22,13 +22,13 @@ type Local struct {
 	CA, Cert, Key []byte
 }
 
-// NewLocal creates an authority, and certificates for a server at ip and for its client.
-func NewLocal(ip net.IP, serverName, clientName string) (Local, error) {
+// NewLocal creates an authority, and certificates for a server at the addresses and for its client.
+func NewLocal(serverName, clientName string, ips ...net.IP) (Local, error) {
 	a, err := newAuthority(newTemplate(serverName+" authority", localSkew, caLife))
 	if err != nil {
 		return Local{}, err
 	}
-	server, err := a.issueLocal(serverName, x509.ExtKeyUsageServerAuth, ip)
+	server, err := a.issueLocal(serverName, x509.ExtKeyUsageServerAuth, ips...)
 	if err != nil {
 		return Local{}, err
 	}

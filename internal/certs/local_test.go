@@ -9,7 +9,7 @@ import (
 )
 
 func TestLocalClient(t *testing.T) {
-	l, err := NewLocal(net.IPv4(127, 0, 0, 1), "server", "client")
+	l, err := NewLocal("server", "client", net.IPv4(127, 0, 0, 1))
 	if err != nil {
 		t.Fatal(err)
 	}

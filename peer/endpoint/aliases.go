@@ -36,7 +36,7 @@ func (w *Watch) Problem() (sentence, before string) {
 
 // NewIdentity creates an identity for an endpoint at ip. Its files are in a new folder below dir.
 func NewIdentity(dir string, ip net.IP) (*Identity, error) {
-	id, err := newIdentity(ip, oldIdentityPrefix)
+	id, err := newIdentity(oldIdentityPrefix, ip)
 	if err != nil {
 		return nil, err
 	}
@@ -62,5 +62,5 @@ func (h Hosts) Install(registry, address string, id *Identity) error {
 	if !found || f.name == Default && registry != Default {
 		f = h.folder(registry)
 	}
-	return f.install(address, id)
+	return f.install([]string{address}, id)
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/pelletier/go-toml/v2"
@@ -27,9 +28,26 @@ const commentPrefix = "# shoal: "
 // folderExisted is a line in a block with blockAlone. It means that only the file was created, and not its folder.
 const folderExisted = "# shoal: the folder was there before\n"
 
-// hostTable returns the table for the endpoint, which ends the block.
-func hostTable(address string, id *Identity) string {
-	return fmt.Sprintf("[host.%q]\n  capabilities = [\"pull\", \"resolve\"]\n  ca = %q\n  client = [[%q, %q]]\n", address, id.CA, id.Cert, id.Key)
+// hostTables returns the tables for the addresses of the endpoint, which end the block.
+//
+// containerd asks a token service with the settings of the host that has named it (containerd,
+// core/remotes/docker/config/hosts.go). So the tables also have the authorities of the registry.
+func hostTables(addresses []string, id *Identity, authorities []string) string {
+	ca := strconv.Quote(id.CA)
+	if len(authorities) > 0 {
+		for _, file := range authorities {
+			ca += ", " + strconv.Quote(file)
+		}
+		ca = "[" + ca + "]"
+	}
+	var tables strings.Builder
+	for _, address := range addresses {
+		fmt.Fprintf(&tables, "[host.%q]\n  capabilities = [\"pull\", \"resolve\"]\n  ca = %s\n  client = [[%q, %q]]\n", address, ca, id.Cert, id.Key)
+		if len(addresses) > 1 { // the node may lose its address while no peer runs, and the default is 30 seconds
+			tables.WriteString("  dial_timeout = \"1s\"\n")
+		}
+	}
+	return tables.String()
 }
 
 // removeBlock returns `text` without the block. `alone` means that the file was created for the block. The text stays as
@@ -56,28 +74,36 @@ func removeBlock(text string) (rest string, alone bool, err error) {
 	return text, false, nil
 }
 
-// hasOtherSettings reports whether the inside of a block has more than one host and the lines for certificates.
+// hasOtherSettings reports whether the inside of a block has more than Shoal's hosts and the lines for certificates.
 func hasOtherSettings(inside string) bool {
 	settings, _ := parseTOML(inside) // a block that is not valid has no settings
 	hosts := table(settings, "host")
 	for _, key := range []string{"host", "ca", "client"} {
 		delete(settings, key)
 	}
-	return len(settings) > 0 || len(hosts) > 1
+	for address := range hosts {
+		isOwn := strings.Contains(fmt.Sprint(table(hosts, address)["client"]), "/"+identityFolder+"/")
+		if !isOwn && len(hosts) > 1 {
+			return true
+		}
+	}
+	return len(settings) > 0
 }
 
 // firstTable matches the line that begins the first table. A top-level key after a table would belong to that table.
 var firstTable = regexp.MustCompile(`(?m)^[ \t]*\[`)
 
 // addBlock returns text with the block before its first table. The block has the top-level lines in `carried`, and then
-// the table `host`. It returns an error if the parsed result has any other difference to `text`.
-func addBlock(text, carried, host, address string, alone bool) (string, error) {
+// the `tables` for the addresses. It returns an error if the parsed result has any other difference to `text`.
+func addBlock(text, carried, tables string, addresses []string, alone bool) (string, error) {
 	before, err := parseTOML(carried + text)
 	if err != nil {
 		return "", err
 	}
-	if hosts, ok := before["host"].(map[string]any); ok && hosts[address] != nil {
-		return "", fmt.Errorf("it has a host %s that Shoal did not write", address)
+	for _, address := range addresses {
+		if table(before, "host")[address] != nil {
+			return "", fmt.Errorf("it has a host %s that Shoal did not write", address)
+		}
 	}
 	begin, at := blockBegin, len(text)
 	if found := firstTable.FindStringIndex(text); found != nil {
@@ -88,16 +114,18 @@ func addBlock(text, carried, host, address string, alone bool) (string, error) {
 	if alone && text == "" {
 		begin = blockAlone
 	}
-	now := text[:at] + begin + carried + host + blockEnd + text[at:]
+	now := text[:at] + begin + carried + tables + blockEnd + text[at:]
 	after, err := parseTOML(now)
 	if err != nil {
 		return "", fmt.Errorf("the block of Shoal does not fit in: %w", err)
 	}
 	hosts, _ := after["host"].(map[string]any)
-	if hosts[address] == nil {
-		return "", errors.New("the block of Shoal does not fit in")
+	for _, address := range addresses {
+		if hosts[address] == nil {
+			return "", errors.New("the block of Shoal does not fit in")
+		}
+		delete(hosts, address)
 	}
-	delete(hosts, address)
 	if len(hosts) == 0 && before["host"] == nil {
 		delete(after, "host")
 	}

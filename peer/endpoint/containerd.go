@@ -32,7 +32,13 @@ type configFile struct {
 	toml   map[string]any
 	// byRelativePattern means that a pattern such as conf.d/*.toml has led to the file.
 	byRelativePattern bool
+	// byDefault means that defaultImports has led to the file.
+	byDefault bool
 }
+
+// defaultImports is what some releases import if the configuration has no imports, or does not exist. It does not depend
+// on where the configuration is (containerd, docs/man/containerd-config.toml.5.md and LoadConfigWithPlugins).
+const defaultImports = "/etc/containerd/conf.d/*.toml"
 
 // The names of the plugin that pulls images for Kubernetes, in the formats 1, 2, and from 3.
 const (
@@ -50,63 +56,77 @@ func ReadContainerd(file string) (Containerd, error) { return ReadContainerdAt("
 // ReadContainerdAt is ReadContainerd for a node whose file system is mounted at root.
 func ReadContainerdAt(root, file string) (Containerd, error) {
 	c := Containerd{File: file}
-	files, err := readConfigFiles(nodeRoot(root), file)
-	if len(files) == 0 && errors.Is(err, fs.ErrNotExist) {
-		return c, nil
-	}
-	if err != nil {
+	files, err := readConfigFiles(nodeRoot(root), nil, []configFile{{name: file}})
+	if isMissing := len(files) == 0 && errors.Is(err, fs.ErrNotExist); err != nil && !isMissing {
 		return c, err
 	}
-	c.Found, c.Version, c.files = true, files[0].format, &files
-	if c.Version < 1 || c.Version > newestFormat {
+	if c.Found = len(files) > 0; c.Found {
+		c.Version = files[0].format
+	}
+	if c.Version > newestFormat {
 		return c, fmt.Errorf("%s: version %d of the format is not known (want 1 to %d)", file, c.Version, newestFormat)
 	}
+	if !c.Found || files[0].toml["imports"] == nil {
+		// An error here is none of a running containerd: it either ignores these files, or would not have started.
+		dropIns, _ := configFile{byDefault: true}.importsOf(nodeRoot(root), defaultImports)
+		files, _ = readConfigFiles(nodeRoot(root), files, dropIns)
+	}
+	c.files = &files
 	s := c.settings(c.likelyRelease())
 	c.Path, c.Set, c.Old = s.path, s.set, s.old
 	return c, nil
 }
 
-// readConfigFiles reads a file, then its imports, then their imports (containerd, LoadConfig). With an error, it returns
-// the files before the error.
-func readConfigFiles(root nodeRoot, file string) ([]configFile, error) {
-	var files []configFile
-	for pending := []configFile{{name: file}}; len(pending) > 0; pending = pending[1:] {
-		name, relative := pending[0].name, pending[0].byRelativePattern
-		if slices.ContainsFunc(files, func(f configFile) bool { return f.name == name }) {
+// readConfigFiles appends the pending files to `files`, then their imports, then their imports (containerd, LoadConfig).
+// With an error, it returns the files before the error.
+func readConfigFiles(root nodeRoot, files, pending []configFile) ([]configFile, error) {
+	for ; len(pending) > 0; pending = pending[1:] {
+		f := pending[0]
+		if slices.ContainsFunc(files, func(other configFile) bool { return other.name == f.name }) {
 			continue
 		}
-		raw, err := root.readFile(name)
+		raw, err := root.readFile(f.name)
 		if err != nil {
 			return files, err
 		}
-		parsed, err := parseTOML(string(raw))
-		if err != nil {
-			return files, fmt.Errorf("%s: %w", name, err)
+		if f.toml, err = parseTOML(string(raw)); err != nil {
+			return files, fmt.Errorf("%s: %w", f.name, err)
 		}
-		format, _ := parsed["version"].(int64)
-		files = append(files, configFile{name: name, format: max(format, 1), toml: parsed, byRelativePattern: relative})
-		for _, pattern := range stringList(parsed["imports"]) {
-			byPattern := relative || !filepath.IsAbs(pattern) && strings.Contains(pattern, "*")
-			if !filepath.IsAbs(pattern) {
-				pattern = filepath.Join(filepath.Dir(name), pattern)
+		format, _ := f.toml["version"].(int64)
+		f.format = max(format, 1)
+		files = append(files, f)
+		for _, pattern := range stringList(f.toml["imports"]) {
+			imported, err := f.importsOf(root, pattern)
+			if err != nil {
+				return files, fmt.Errorf("%s: imports %q: %w", f.name, pattern, err)
 			}
-			imported := []string{filepath.Clean(pattern)}
-			if strings.Contains(pattern, "*") {
-				if imported, err = root.glob(imported[0]); err != nil {
-					return files, fmt.Errorf("%s: imports %q: %w", name, pattern, err)
-				}
-			}
-			for _, name := range imported {
-				pending = append(pending, configFile{name: name, byRelativePattern: byPattern})
-			}
+			pending = append(pending, imported...)
 		}
 	}
 	return files, nil
 }
 
+// importsOf returns the files that one of the file's imports names, without their content.
+func (f configFile) importsOf(root nodeRoot, pattern string) (imported []configFile, err error) {
+	isPattern := strings.Contains(pattern, "*")
+	byRelativePattern := f.byRelativePattern || (isPattern && !filepath.IsAbs(pattern))
+	if !filepath.IsAbs(pattern) {
+		pattern = filepath.Join(filepath.Dir(f.name), pattern)
+	}
+	names := []string{filepath.Clean(pattern)}
+	if isPattern {
+		names, err = root.glob(names[0])
+	}
+	for _, name := range names {
+		imported = append(imported, configFile{name: name, byRelativePattern: byRelativePattern, byDefault: f.byDefault})
+	}
+	return imported, err
+}
+
 // pullSettings is what one release of containerd makes of the configuration.
 type pullSettings struct {
 	path      string // config_path
+	file      string // the last file that has config_path, or else the configuration file
 	set       bool   // config_path is set, perhaps to ""
 	old       bool   // see Containerd.Old
 	local     bool   // the plugin pulls by itself, and not through the transfer service
@@ -116,13 +136,18 @@ type pullSettings struct {
 
 // settings merges the files as a release of containerd does.
 func (c Containerd) settings(r release) pullSettings {
-	var s pullSettings
-	if c.files == nil {
-		return s
+	files := c.filesFor(r)
+	s := pullSettings{file: c.File, disabled: slices.ContainsFunc(files, configFile.disablesCRI)}
+	for _, f := range files {
+		if f.setsConfigPath() {
+			s.file = f.name
+		}
 	}
-	s.disabled = slices.ContainsFunc(*c.files, configFile.disablesCRI)
+	if r >= containerd20 && r <= containerd22 {
+		files = []configFile{mergeFirst(files)}
+	}
 	merged := map[string]any{}
-	for _, f := range c.filesFor(r) {
+	for _, f := range files {
 		if r >= containerd20 {
 			mergeTables(merged, f.imagesTable(r))
 			continue
@@ -145,23 +170,35 @@ func (c Containerd) settings(r release) pullSettings {
 	return s
 }
 
-// filesFor returns the files in the form in which a release migrates them. containerd 2.0 to 2.2 merge them first, and
-// take the last format above 1 for the whole.
+// filesFor returns the files that a release reads.
 func (c Containerd) filesFor(r release) []configFile {
-	if r == containerd16 {
-		return slices.DeleteFunc(slices.Clone(*c.files), func(f configFile) bool { return f.byRelativePattern })
+	if c.files == nil {
+		return nil
 	}
-	if r < containerd20 || r > containerd22 {
-		return *c.files
-	}
-	whole := configFile{name: c.File, format: r.format(), toml: map[string]any{}}
-	for _, f := range *c.files {
+	return slices.DeleteFunc(slices.Clone(*c.files), func(f configFile) bool {
+		return (f.byRelativePattern && r == containerd16) || (f.byDefault && !r.hasDefaultImports())
+	})
+}
+
+// mergeFirst returns the files as one, as containerd 2.0 to 2.2 migrate them. They give the plugin its long name in each
+// file of format 1, and take the last format above 1 for the whole.
+func mergeFirst(files []configFile) configFile {
+	whole := configFile{format: containerd20.format(), toml: map[string]any{}}
+	for _, f := range files {
 		mergeTables(whole.toml, f.toml)
 		if f.format > 1 {
 			whole.format = f.format
+		} else if short := table(f.toml, "plugins", criShort); short != nil {
+			mergeTables(whole.toml, map[string]any{"plugins": map[string]any{criPlugin: short}})
 		}
 	}
-	return []configFile{whole}
+	return whole
+}
+
+func (f configFile) setsConfigPath() bool {
+	return slices.ContainsFunc([]string{criShort, criPlugin, criImages}, func(plugin string) bool {
+		return table(f.toml, "plugins", plugin, "registry")["config_path"] != nil
+	})
 }
 
 func (f configFile) disablesCRI() bool {

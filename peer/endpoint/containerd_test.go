@@ -1,10 +1,12 @@
 package endpoint_test
 
 import (
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/shoal-project/shoal/peer/endpoint"
 )
@@ -97,6 +99,81 @@ func TestReadContainerd(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestImports(t *testing.T) {
+	const etc, dropIn = "/etc/containerd/", "/etc/containerd/conf.d/"
+	path := func(dir string) string { return "version = 3\n" + newTable + "config_path = '" + dir + "'\n" }
+	imports := func(list string) string { return "imports = [" + list + "]\n" }
+	for name, c := range map[string]struct {
+		files files
+		// with and without are the folders that releases with and without default imports read.
+		with, without string
+		say           string // to a release that reads none
+	}{
+		"default imports": {
+			files: files{configFile: "version = 3\n", dropIn + "a.toml": path("/a")}, with: "/a", say: "add imports",
+		},
+		"they move the folder": {
+			files: files{configFile: path("/main"), dropIn + "10.toml": path("/a"), dropIn + "9.toml": path("/b"), dropIn + "z.bak": path("/c")},
+			with:  "/b", without: "/main",
+		},
+		"they have imports": {
+			files: files{configFile: path("/main"), dropIn + "a.toml": imports("'../a.toml'"), dropIn + "b.toml": path("/b"), etc + "a.toml": path("/a")},
+			with:  "/a", without: "/main",
+		},
+		"no configuration": {files: files{dropIn + "a.toml": path("/a")}, with: "/a", say: "does not exist"},
+		"no imports":       {files: files{configFile: imports("") + path("/main"), dropIn + "a.toml": path("/a")}, with: "/main", without: "/main"},
+		"other imports": {
+			files: files{configFile: imports("'b.toml'") + path("/main"), etc + "b.toml": path("/b"), dropIn + "a.toml": path("/a")},
+			with:  "/b", without: "/b",
+		},
+		"a broken file that old releases ignore": {files: files{configFile: path("/main"), dropIn + "a.toml": "["}, with: "/main", without: "/main"},
+		"a file that disables the plugin": {
+			files: files{configFile: path("/main"), dropIn + "a.toml": "disabled_plugins = ['cri']\n"}, without: "/main", say: "disables",
+		},
+		"a file with two folders": {
+			files: files{configFile: path("/main"), dropIn + "a.toml": path("/a:/b")}, without: "/main", say: "in " + dropIn + "a.toml has several",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			root := t.TempDir()
+			c.files.create(t, root)
+			got, err := endpoint.ReadContainerdAt(root, configFile)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for version, want := range map[string]string{
+				"2.0.15": c.without, "2.2.10": c.without, "2.3.8": c.without, "2.4.3": c.without,
+				"2.3.9": c.with, "2.3.10": c.with, "2.4.4-k3s1": c.with, "2.4": c.with, "2.5.0": c.with,
+			} {
+				reads, say, err := got.Check("", version)
+				if reads != (want != "") || err != nil || reads && !strings.Contains(say, "reads "+want+" ") || !reads && !strings.Contains(say, c.say) {
+					t.Errorf("containerd %s: %s, %v; want %q", version, say, err, want)
+				}
+			}
+		})
+	}
+}
+
+// The peer does not know the version of containerd, so it writes to the folder of each.
+func TestVersionsReadOtherFolders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		root := t.TempDir()
+		files{configFile: plainConfig, "/etc/containerd/conf.d/a.toml": "version = 3\n" + newTable + "config_path = '/etc/a'\n"}.create(t, root)
+		before := filesIn(t, root)
+		w := &endpoint.Watch{Root: root}
+		stop := watch(t, w)
+		passes()
+		stop()
+		if got := filesIn(t, root).blocks(); !slices.Equal(got, []string{"/etc/a/_default", certsDir + "/_default"}) || len(w.Problems()) > 0 {
+			t.Errorf("blocks in %q, problems: %v", got, w.Problems())
+		}
+		uninstall(t, root, endpoint.Auto)
+		if got := filesIn(t, root); !maps.Equal(got, before) {
+			t.Errorf("left: %q", got)
+		}
+	})
 }
 
 func TestCheckAnotherFolder(t *testing.T) {

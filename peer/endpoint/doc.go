@@ -8,6 +8,8 @@
 // reason is relayed, too. In all other cases the endpoint answers with an error status, usually 404, or 503 if the node
 // cannot fetch the content now. containerd then asks the registry itself, with the credentials of the pull.
 //
+// For a registry with a token service on a private address, the endpoint also listens on the node's address (routes.go).
+//
 // The package guarantees:
 //   - A stopped Shoal blocks no pull: without an answer, containerd asks the registry.
 //   - Neither does one that is stuck: a request without progress ends, and containerd gets the rest from the

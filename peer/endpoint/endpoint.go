@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"slices"
 
 	"github.com/opencontainers/go-digest"
@@ -32,6 +33,8 @@ type Config struct {
 	// Registries are the registries for which the endpoint answers, as in image references. An empty list means all
 	// registries that the region's mirror serves.
 	Registries []string
+	// Routes is for registries whose token service has a private address.
+	Routes RoutesConfig
 	// Registerer gets the metrics. nil means none.
 	Registerer prometheus.Registerer
 	// Logger may be nil.
@@ -47,6 +50,7 @@ type Endpoint struct {
 	bytes    *prometheus.CounterVec
 	stalls   prometheus.Counter
 	failures failures
+	routes   *Routes
 }
 
 // New returns an http.Handler for containerd. It returns an error if there is no Node.
@@ -68,6 +72,9 @@ func New(cfg Config) (*Endpoint, error) {
 		stalls: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "shoal_endpoint_stalls_total", Help: "Requests of containerd that made no progress, and were left to the registry.",
 		}),
+	}
+	e.routes = &Routes{
+		cfg: cfg.Routes, serve: e.serveAt, listeners: map[netip.Addr]*listener{}, registries: map[string]*tokenRegistry{},
 	}
 	if cfg.Registerer != nil {
 		for _, c := range []prometheus.Collector{e.requests, e.bytes, e.stalls} {
@@ -93,8 +100,18 @@ type refusal struct {
 // Error implements error.
 func (r *refusal) Error() string { return r.message }
 
-// ServeHTTP implements http.Handler.
-func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// Routes returns the endpoint's routes, for Target.
+func (e *Endpoint) Routes() *Routes { return e.routes }
+
+// ServeHTTP implements http.Handler, for the address on loopback.
+func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) { e.serveAt(w, r, nil) }
+
+func (e *Endpoint) serveAt(w http.ResponseWriter, r *http.Request, at *listener) {
+	ns := pullapi.Namespace(r)
+	if !e.routes.admit(ns, r, at) {
+		// Registries that share the folder Default come here too. containerd would show any status instead of their errors.
+		panic(http.ErrAbortHandler)
+	}
 	w.Header().Set("Docker-Distribution-Api-Version", "registry/2.0")
 	t, err := e.paths.Parse(r.URL.Path)
 	if err == nil {
@@ -114,7 +131,10 @@ func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		answer := refusalFor(t, err)
 		status = answer.status
-		e.log.Debug("request refused", "path", r.URL.Path, "registry", pullapi.Namespace(r), "status", status, "error", err)
+		if challenge := w.Header().Get("Www-Authenticate"); challenge != "" && r.Header.Get("Authorization") == "" {
+			e.routes.noteChallenge(ns, r, challenge)
+		}
+		e.log.Debug("request refused", "path", r.URL.Path, "registry", ns, "status", status, "error", err)
 		pullapi.WriteError(w, answer.status, answer.code, answer.message)
 	}
 	e.count(t, fmt.Sprint(status))

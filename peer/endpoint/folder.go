@@ -120,8 +120,8 @@ func certificateLines(dir string, entries []fs.DirEntry) string {
 	return lines
 }
 
-// withBlock returns the text of hosts.toml that makes containerd ask address first, and changes nothing else.
-func (f folder) withBlock(address string, id *Identity) (string, error) {
+// withBlock returns the text of hosts.toml that makes containerd ask the addresses first, and changes nothing else.
+func (f folder) withBlock(addresses []string, id *Identity) (string, error) {
 	if f.err != nil {
 		return "", f.err
 	}
@@ -135,11 +135,31 @@ func (f folder) withBlock(address string, id *Identity) (string, error) {
 		// containerd 1.6 ignores a file without hosts, and reads the certificates. With the block, it would not.
 		return "", fmt.Errorf("%s does not name the certificates next to it: name them in ca and client, or remove them", f.path())
 	}
-	text, err := addBlock(f.rest, carried, hostTable(address, id), address, f.alone)
+	text, err := addBlock(f.rest, carried, hostTables(addresses, id, f.authorities()), addresses, f.alone)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", f.path(), err)
 	}
 	return text, nil
+}
+
+// authorities returns the files with the authorities that containerd trusts for the registry itself.
+func (f folder) authorities() []string {
+	parsed, _ := parseTOML(cmp.Or(f.rest, f.certs)) // withBlock reports an invalid file
+	tables := []map[string]any{parsed}
+	if hosts := table(parsed, "host"); f.redirect() == "" {
+		for address := range hosts {
+			tables = append(tables, table(hosts, address))
+		}
+	}
+	var files []string
+	for _, settings := range tables {
+		if file, ok := settings["ca"].(string); ok {
+			files = append(files, file)
+		}
+		files = append(files, stringList(settings["ca"])...)
+	}
+	slices.Sort(files)
+	return slices.Compact(files)
 }
 
 // redirect returns a host other than the registry itself to which hosts.toml sends pulls, or "". Such a host may have
@@ -168,8 +188,8 @@ func (f folder) redirect() string {
 }
 
 // install writes the block.
-func (f folder) install(address string, id *Identity) error {
-	text, err := f.withBlock(address, id)
+func (f folder) install(addresses []string, id *Identity) error {
+	text, err := f.withBlock(addresses, id)
 	if err != nil {
 		return err
 	}

@@ -34,11 +34,12 @@ const (
 	oldIdentityPrefix = "tls-"
 )
 
-// CreateIdentity creates an identity for an endpoint at ip. It has no files: Watch writes them where they are needed.
-func CreateIdentity(ip net.IP) (*Identity, error) { return newIdentity(ip, identityPrefix) }
+// CreateIdentity creates an identity for an endpoint at the addresses. It has no files: Watch writes them where they
+// are needed.
+func CreateIdentity(ips ...net.IP) (*Identity, error) { return newIdentity(identityPrefix, ips...) }
 
-func newIdentity(ip net.IP, prefix string) (*Identity, error) {
-	local, err := certs.NewLocal(ip, "shoal endpoint", "containerd")
+func newIdentity(prefix string, ips ...net.IP) (*Identity, error) {
+	local, err := certs.NewLocal("shoal endpoint", "containerd", ips...)
 	if err != nil {
 		return nil, fmt.Errorf("identity of the endpoint: %w", err)
 	}

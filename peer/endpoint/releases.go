@@ -3,6 +3,7 @@ package endpoint
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -12,20 +13,30 @@ import (
 type release int
 
 const (
-	containerd16 release = iota
-	containerd17         // finds imports with a relative pattern (1.7.28)
-	containerd20         // merges imports key by key
-	containerd21         // pulls through the transfer service, which takes a list of folders for one name
-	containerd22         // has a default for config_path
-	containerd23         // migrates each file by itself, to format 4; the same in 2.4
+	containerd16  release = iota
+	containerd17          // finds imports with a relative pattern (1.7.28)
+	containerd20          // merges imports key by key
+	containerd21          // pulls through the transfer service, which takes a list of folders for one name
+	containerd22          // has a default for config_path
+	containerd23          // migrates each file by itself, to format 4
+	containerd239         // has default imports
+	containerd24          // the same as 2.3
+	containerd244         // the same as 2.3.9
+
+	newestRelease = containerd244
 )
 
 // since returns the first version of the release. It is "" for the oldest release, and after the newest.
 func (r release) since() string {
 	return map[release]string{
 		containerd17: "1.7", containerd20: "2.0", containerd21: "2.1", containerd22: DefaultSince, containerd23: "2.3",
+		containerd239: "2.3.9", containerd24: "2.4", containerd244: "2.4.4",
 	}[r]
 }
+
+// hasDefaultImports reports whether the release reads defaultImports. Those from 2.2 name them in their default
+// configuration, but read them only if the file does so too.
+func (r release) hasDefaultImports() bool { return r == containerd239 || r >= containerd244 }
 
 // format returns the newest format of the configuration that the release reads.
 func (r release) format() int64 {
@@ -38,21 +49,26 @@ func (r release) format() int64 {
 	return 2
 }
 
-// releaseOf returns the release of a version such as 1.7.27 or v2.1.4-k3s1.
+// releaseOf returns the release of a version such as 1.7.27 or v2.1.4-k3s1. 2.4 stands for its newest patch release.
 func releaseOf(version string) (release, error) {
+	numbers, ok := numbersOf(version, math.MaxInt)
+	if !ok {
+		return 0, fmt.Errorf("version %q of containerd: want MAJOR.MINOR.PATCH, such as 2.4.4", version)
+	}
+	r := newestRelease
+	for ; r > containerd16; r-- {
+		if since, _ := numbersOf(r.since(), 0); slices.Compare(numbers, since) >= 0 {
+			break
+		}
+	}
+	return r, nil
+}
+
+// numbersOf returns the three numbers of a version. patch is the third one of a version that has only two.
+func numbersOf(version string, patch int) (numbers []int, ok bool) {
 	var major, minor int
-	if _, err := fmt.Sscanf(strings.TrimPrefix(version, "v"), "%d.%d", &major, &minor); err != nil || minor < 0 {
-		return 0, fmt.Errorf("version %q of containerd: want MAJOR.MINOR, such as 2.1", version)
-	}
-	switch {
-	case major < 2 && minor < 7:
-		return containerd16, nil
-	case major < 2:
-		return containerd17, nil
-	case major > 2 || minor >= 3:
-		return containerd23, nil
-	}
-	return containerd20 + release(minor), nil
+	count, _ := fmt.Sscanf(strings.TrimPrefix(version, "v"), "%d.%d.%d", &major, &minor, &patch)
+	return []int{major, minor, patch}, count >= 2 && minor >= 0
 }
 
 // likelyRelease returns the release to assume if the version of containerd is not known.
@@ -63,13 +79,13 @@ func (c Containerd) likelyRelease() release {
 	if c.Version == containerd22.format() {
 		return containerd22
 	}
-	return containerd23
+	return newestRelease
 }
 
 // releases returns the releases that can read the configuration, oldest first.
 func (c Containerd) releases() []release {
 	var all []release
-	for r := containerd16; r <= containerd23; r++ {
+	for r := containerd16; r <= newestRelease; r++ {
 		if r.format() >= c.Version {
 			all = append(all, r)
 		}
@@ -104,20 +120,34 @@ func (s pullSettings) dirs(r release) []string {
 	return dirs
 }
 
-// Dirs returns the folders of registry hosts that containerd reads, in order. If its versions differ, it is the longest
-// list, so that no version has a folder that the caller does not know of.
-func (c Containerd) Dirs() []string {
+// Dirs returns the folders of registry hosts that any version of containerd reads, as far as Shoal writes to them.
+func (c Containerd) Dirs() []string { return slices.Concat(c.paths()...) }
+
+// paths returns the lists of folders that versions of containerd read, each in containerd's order. The longest list comes
+// first, so that a new folder hides none that another version reads. The others share no folder with an earlier one.
+// For example, a file in conf.d may move config_path for only the newest versions.
+func (c Containerd) paths() (paths [][]string) {
 	longest := c.settings(c.likelyRelease()).dirs(c.likelyRelease())
 	for _, r := range c.releases() {
 		if dirs := c.settings(r).dirs(r); len(dirs) > len(longest) {
 			longest = dirs
 		}
 	}
-	return longest
+	add := func(dirs []string) {
+		known := slices.Concat(paths...)
+		if len(dirs) > 0 && !slices.ContainsFunc(dirs, func(dir string) bool { return slices.Contains(known, dir) }) {
+			paths = append(paths, dirs)
+		}
+	}
+	add(longest)
+	for _, r := range slices.Backward(c.releases()) {
+		add(c.settings(r).dirs(r))
+	}
+	return paths
 }
 
-// Check reports whether a version of containerd, such as 2.1.4, reads the folder dir. If dir is "", it is the last one
-// of Dirs. If version is "", it is the one that the format suggests. The sentence says what containerd does, or what has
+// Check reports whether a version of containerd, such as 2.1.4, reads the folder dir. If dir is "", it is the one in which
+// Shoal would create folders. If version is "", it is the one that the format suggests. The sentence says what containerd does, or what has
 // to be changed.
 func (c Containerd) Check(dir, version string) (reads bool, sentence string, err error) {
 	r := c.likelyRelease()
@@ -133,9 +163,9 @@ func (c Containerd) Check(dir, version string) (reads bool, sentence string, err
 func (c Containerd) check(dir string, r release) (reads bool, sentence string) {
 	s := c.settings(r)
 	dirs := s.dirs(r)
-	wanted := dir
-	if all := c.Dirs(); dir == "" && len(all) > 0 {
-		wanted = all[len(all)-1]
+	reads = slices.Contains(dirs, filepath.Clean(dir))
+	if dir == "" {
+		reads = slices.ContainsFunc(c.paths(), func(path []string) bool { return slices.Contains(dirs, path[len(path)-1]) })
 	}
 	first, _, _ := strings.Cut(s.path, ":")
 	if !filepath.IsAbs(first) {
@@ -145,9 +175,9 @@ func (c Containerd) check(dir string, r release) (reads bool, sentence string) {
 	const otherFile = "If containerd has another configuration, as with k3s, RKE2 and Talos, name it in " +
 		"peer.containerd.configFile (--containerd-toml). " + otherRuntime
 	switch {
-	case slices.Contains(dirs, filepath.Clean(wanted)):
-		return true, fmt.Sprintf("containerd reads %s (config_path in %s)", strings.Join(dirs, " and "), c.File)
-	case !c.Found:
+	case reads:
+		return true, fmt.Sprintf("containerd reads %s (config_path in %s)", strings.Join(dirs, " and "), s.file)
+	case !c.Found && s.path == "":
 		return false, fmt.Sprintf("%s does not exist: create it with version = 3, %s. %s", c.File, set, otherFile)
 	case s.disabled:
 		return false, fmt.Sprintf("%s disables the plugin cri, so Kubernetes does not use this containerd. %s", c.File, otherFile)
@@ -163,16 +193,19 @@ func (c Containerd) check(dir string, r release) (reads bool, sentence string) {
 	case s.path == "" && s.droppedBy != "":
 		return false, fmt.Sprintf("%s imports %s, which replaces the table with config_path before containerd 2.0: in that file, %s",
 			c.File, s.droppedBy, set)
+	case s.path == "" && !r.hasDefaultImports() && c.settings(newestRelease).path != "" && c.settings(containerd24).path == "":
+		return false, fmt.Sprintf("containerd reads %s by default only from 2.3.9 and 2.4.4: add imports = [%q] at the top of %s, "+
+			"and restart containerd", c.settings(newestRelease).file, defaultImports, c.File)
 	case s.path == "":
-		return false, fmt.Sprintf("%s does not set config_path: %s", c.File, set)
+		return false, fmt.Sprintf("%s does not set config_path: %s", s.file, set)
 	case !s.local && strings.Contains(s.path, ":"):
 		return false, fmt.Sprintf("config_path in %s has several folders, and containerd 2.1 and later then read none of them: "+
-			"set use_local_image_pull = true in [plugins.%q], or %s", c.File, criImages, set)
+			"set use_local_image_pull = true in [plugins.%q], or %s", s.file, criImages, set)
 	case dir == "":
-		return false, fmt.Sprintf("Shoal cannot follow config_path = %q in %s: %s", s.path, c.File, set)
+		return false, fmt.Sprintf("Shoal cannot follow config_path = %q in %s: %s", s.path, s.file, set)
 	}
 	return false, fmt.Sprintf("containerd reads %s, not %s (config_path in %s): remove peer.containerd.configPath "+
-		"(--containerd-config=%s), so that Shoal follows containerd", s.path, dir, c.File, Auto)
+		"(--containerd-config=%s), so that Shoal follows containerd", s.path, dir, s.file, Auto)
 }
 
 const otherRuntime = "On nodes without containerd, such as those with CRI-O, set peer.containerd.configure=false. " +
@@ -182,7 +215,7 @@ const otherRuntime = "On nodes without containerd, such as those with CRI-O, set
 type Problem struct {
 	Reason  string // one word
 	Message string // says what to do
-	// Since and Before limit the problem to some versions of containerd, such as "2.1". "" means no limit.
+	// Since and Before limit the problem to some versions of containerd, such as "2.1" or "2.4.4". "" means no limit.
 	Since, Before string
 }
 
@@ -191,6 +224,7 @@ const (
 	ReasonConfig   = "ContainerdConfig"   // containerd does not read the folders
 	ReasonHosts    = "ContainerdHosts"    // the peer cannot write to them, or cannot listen
 	ReasonRegistry = "ContainerdRegistry" // the peer leaves some registries alone
+	ReasonToken    = "ContainerdToken"    // containerd gets no token for the endpoint
 )
 
 // Problems returns why versions of containerd do not read the folder dir, as in Check.

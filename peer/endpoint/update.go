@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"syscall"
@@ -16,6 +17,7 @@ type update struct {
 	// previous has the text without the block of each hosts.toml of others in the previous pass, by path. It is nil in
 	// the first pass.
 	previous map[string]string
+	routes   map[string]string // see Routes.addresses
 
 	texts     map[string]string // the same for this pass
 	wanted    map[string]bool   // the files that should have a block
@@ -25,8 +27,7 @@ type update struct {
 
 // run brings the blocks in the folders of config_path up to date, in containerd's order.
 func (u *update) run(all []Hosts) {
-	u.texts, u.wanted = map[string]string{}, map[string]bool{}
-	lists := make([][]folder, len(all))
+	lists, failedBefore := make([][]folder, len(all)), len(u.failed)
 	for i, h := range all {
 		var err error
 		if lists[i], err = h.folders(); err != nil {
@@ -37,8 +38,8 @@ func (u *update) run(all []Hosts) {
 		return
 	}
 	files := all[0].allFiles()
-	if len(u.failed) == 0 { // a folder that cannot be read might have settings that a block would hide
-		u.addBlocks(all[len(all)-1], place(lists, u.Registries))
+	if len(u.failed) == failedBefore { // a folder that cannot be read might have settings that a block would hide
+		u.addBlocks(all[len(all)-1], lists)
 	}
 	for _, f := range files {
 		if f.hasBlock() && !u.wanted[f.file] && slices.Contains(all, f.hosts) {
@@ -54,7 +55,8 @@ func (u *update) run(all []Hosts) {
 	}
 }
 
-func (u *update) addBlocks(last Hosts, p placement) {
+func (u *update) addBlocks(last Hosts, lists [][]folder) {
+	p := place(lists, u.Registries)
 	for _, f := range p.redirected {
 		u.leftAlone = append(u.leftAlone, fmt.Sprintf("%s sends pulls to %s", f.path(), f.redirect()))
 	}
@@ -62,11 +64,21 @@ func (u *update) addBlocks(last Hosts, p placement) {
 	for _, name := range p.created {
 		folders = append(folders, last.folder(name))
 	}
+	routes := map[string][]string{} // by folder
+	for _, registry := range slices.Sorted(maps.Keys(u.routes)) {
+		f, exists := folderOf(lists, registry)
+		if !exists {
+			f = last.folder(registry)
+			folders = append(folders, f)
+		}
+		routes[f.dir()] = append(routes[f.dir()], u.routes[registry])
+	}
 	for _, f := range folders {
 		if u.wanted[f.file] || !u.settled(f) {
 			continue
 		}
-		if _, err := f.withBlock(u.Address, u.Identity); err != nil {
+		addresses := u.addresses(f, routes[f.dir()])
+		if _, err := f.withBlock(addresses, u.Identity); err != nil {
 			u.leftAlone = append(u.leftAlone, err.Error())
 			continue
 		}
@@ -81,10 +93,21 @@ func (u *update) addBlocks(last Hosts, p placement) {
 			u.failed = append(u.failed, fmt.Errorf("%s: %w", f.hosts.Dir, withoutPath(err)))
 			continue
 		}
-		if text, _ := f.withBlock(u.Address, id); text != f.text {
-			u.note(f, "written", f.install(u.Address, id))
+		if text, _ := f.withBlock(addresses, id); text != f.text {
+			u.note(f, "written", f.install(addresses, id))
 		}
 	}
+}
+
+// addresses returns the hosts of a block in order. If all of them refuse a pull, containerd shows the error of the first.
+// On loopback, that would be its destination policy and not the wrong password. So a route comes first, unless other
+// registries use the folder too.
+func (u *update) addresses(f folder, routes []string) []string {
+	routes = slices.Compact(slices.Sorted(slices.Values(routes)))
+	if f.name == Default {
+		return append([]string{u.Address}, routes...)
+	}
+	return append(routes, u.Address)
 }
 
 // settled reports whether a folder of somebody else was the same in the previous pass. If Shoal replaced a file that a

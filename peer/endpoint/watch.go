@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -29,7 +31,8 @@ type Watch struct {
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
 
-	last atomic.Pointer[checkResult]
+	checking sync.Mutex
+	last     atomic.Pointer[checkResult]
 }
 
 // Target is the endpoint that containerd should ask first.
@@ -38,6 +41,8 @@ type Target struct {
 	Identity *Identity
 	// Registries are the registries that containerd pulls through the endpoint. An empty list means all.
 	Registries []string
+	// Routes has further addresses for some registries. It may be nil.
+	Routes *Routes
 }
 
 // checkResult is the result of one check.
@@ -46,6 +51,7 @@ type checkResult struct {
 	problems   []Problem
 	known      []Hosts           // the folders that may have blocks
 	texts      map[string]string // see update.texts
+	routes     map[string]string // see Routes.addresses
 }
 
 // watchInterval is how often the files are read. A certificate that somebody adds next to Shoal's hosts.toml has no
@@ -89,8 +95,23 @@ func (w *Watch) Problems() []Problem {
 	return nil
 }
 
+// WriteRoutes returns when the blocks have the current routes of Target, as far as they can be written.
+func (w *Watch) WriteRoutes() {
+	w.checking.Lock()
+	defer w.checking.Unlock()
+	if last := w.last.Load(); last != nil && !maps.Equal(last.routes, w.Target.Routes.addresses()) {
+		w.checkLocked()
+	}
+}
+
 // check reads the configuration, updates the blocks, and logs the problems if they have changed.
 func (w *Watch) check() {
+	w.checking.Lock()
+	defer w.checking.Unlock()
+	w.checkLocked()
+}
+
+func (w *Watch) checkLocked() {
 	var before, now checkResult
 	if last := w.last.Load(); last != nil {
 		before = *last
@@ -109,7 +130,12 @@ func (w *Watch) check() {
 		now.configured, _ = c.check(dir, c.likelyRelease())
 	}
 	if w.Target != nil {
-		u := update{Target: w.Target, log: w.Logger, previous: before.texts}
+		now.problems = append(now.problems, w.Target.Routes.review(time.Now())...)
+		now.routes = w.Target.Routes.addresses()
+		u := update{
+			Target: w.Target, log: w.Logger, previous: before.texts, routes: now.routes,
+			texts: map[string]string{}, wanted: map[string]bool{},
+		}
 		now.known = w.updateFolders(&u, c, before.known)
 		now.texts, now.problems = u.texts, append(now.problems, u.problems()...)
 		now.configured = now.configured && len(u.failed) == 0
@@ -122,14 +148,17 @@ func (w *Watch) check() {
 // updateFolders updates the folders that containerd reads, and restores those of `known` that it does not read. It
 // returns the folders that may have blocks afterwards.
 func (w *Watch) updateFolders(u *update, c Containerd, known []Hosts) []Hosts {
-	dirs := w.dirs(c)
+	paths := w.paths(c)
+	dirs := slices.Concat(paths...)
 	count := len(hostsAt(w.Root, dirs))
 	for _, h := range known {
 		dirs = append(dirs, h.Dir)
 	}
 	all := hostsAt(w.Root, append(dirs, c.knownDirs(w.Dir)...))
 	used := slices.Clone(all[:count])
-	u.run(used)
+	for _, path := range paths {
+		u.run(slices.DeleteFunc(slices.Clone(used), func(h Hosts) bool { return !slices.Contains(path, h.Dir) }))
+	}
 	for _, h := range all[count:] {
 		if _, err := h.Uninstall(); err != nil {
 			u.failed = append(u.failed, fmt.Errorf("%s: %w", h.Dir, withoutPath(err)))
@@ -139,11 +168,14 @@ func (w *Watch) updateFolders(u *update, c Containerd, known []Hosts) []Hosts {
 	return used
 }
 
-// dirs returns the folders that get blocks, in containerd's order.
-func (w *Watch) dirs(c Containerd) []string {
-	dirs, dir := c.Dirs(), filepath.Clean(w.Dir)
-	if w.Dir == Auto || slices.Contains(dirs, dir) {
-		return dirs
+// paths returns the folders that get blocks, in the form of Containerd.paths.
+func (w *Watch) paths(c Containerd) [][]string {
+	paths, dir := c.paths(), filepath.Clean(w.Dir)
+	if w.Dir == Auto {
+		return paths
+	}
+	if i := slices.IndexFunc(paths, func(path []string) bool { return slices.Contains(path, dir) }); i >= 0 {
+		return paths[i : i+1]
 	}
 	// The user may know better. But a configuration that is not known may name both usual folders, as on EKS.
 	if others, _ := nodeRoot(w.Root).readDir(dockerDir); dir == UsualDir && len(others) > 0 {
@@ -152,7 +184,7 @@ func (w *Watch) dirs(c Containerd) []string {
 	if abs, err := filepath.Abs(dir); err == nil { // blocks name files in the folder
 		dir = abs
 	}
-	return []string{dir}
+	return [][]string{{dir}}
 }
 
 func (w *Watch) log(result *checkResult) {

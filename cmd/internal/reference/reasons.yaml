@@ -235,7 +235,7 @@
     in: "`Healthy`, Node (Warning)"
     means: A node cannot exchange data with other nodes, so it reads more from the mirror.
     who: operator
-    do: Follow the message, which names [the likely cause](not-ready.md#a-node-does-not-share), such as a closed port or a wrong MTU.
+    do: Follow the message, which names [the likely cause](not-ready.md#a-node-does-not-share), such as a closed port, a firewall that resets connections, or a wrong MTU.
   - name: TooManyNodes
     in: "`Healthy`"
     means: The region has more nodes than its tracker accepts, and the status leaves the others out.
@@ -475,6 +475,11 @@
     means: The peer leaves containerd's settings for some registries alone, so their images come without Shoal.
     who: operator
     do: Follow the message if these images should come through Shoal.
+  - name: ContainerdToken
+    in: Warning
+    means: containerd gets no token for the peer, so the private images of a registry come without Shoal.
+    who: operator
+    do: Follow the message, which names [the likely cause](containerd.md#registries-on-private-addresses).
   - name: ModelLabels
     in: Warning
     means: SELinux may keep Pods from reading the files of models.

@@ -45,7 +45,7 @@ exit code is 0 if it does.`,
 		},
 	}
 	files.register(cmd.Flags(), endpoint.Auto, "")
-	cmd.Flags().StringVar(&version, "containerd-version", "", "version of containerd, such as 2.1 (default: that of the program containerd, or else the one that the configuration suggests)")
+	cmd.Flags().StringVar(&version, "containerd-version", "", "version of containerd, such as 2.4.4 (default: that of the program containerd, or else the one that the configuration suggests)")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object")
 	return cmd
 }

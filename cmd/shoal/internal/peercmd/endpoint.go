@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -74,7 +76,8 @@ func (f *endpointFlags) problems() []wire.Problem {
 func (f *endpointFlags) serves(host string) bool {
 	all := len(f.registries) == 0 || slices.Contains(f.registries, endpoint.Default)
 	bypassed := slices.ContainsFunc(f.problems(), func(p wire.Problem) bool {
-		concerned := p.Reason != endpoint.ReasonRegistry || strings.Contains(p.Message, host)
+		namesRegistries := p.Reason == endpoint.ReasonRegistry || p.Reason == endpoint.ReasonToken
+		concerned := !namesRegistries || strings.Contains(p.Message, host)
 		return concerned && p.ContainerdSince+p.ContainerdBefore == ""
 	})
 	return f.certsDir != "" && (all || slices.Contains(f.registries, host)) && !bypassed
@@ -89,8 +92,9 @@ func (f *endpointFlags) ready() error {
 	return nil
 }
 
-// run serves containerd until ctx ends. It returns at once without --containerd-config.
-func (f *endpointFlags) run(ctx context.Context, d *daemon.Daemon, node endpoint.Node) error {
+// run serves containerd until ctx ends. It returns at once without --containerd-config. nodeAddr is the IP:port
+// at which other nodes reach this one.
+func (f *endpointFlags) run(ctx context.Context, d *daemon.Daemon, node endpoint.Node, nodeAddr string) error {
 	if f.certsDir == "" {
 		return nil
 	}
@@ -104,15 +108,12 @@ func (f *endpointFlags) run(ctx context.Context, d *daemon.Daemon, node endpoint
 			return fmt.Errorf("--containerd-registry: %w", err)
 		}
 	}
-	cfg := endpoint.Config{Node: node, Registries: f.registries, Registerer: d.Metrics, Logger: d.Log}
-	if slices.Contains(f.registries, endpoint.Default) {
-		cfg.Registries = nil // all
+	main, _ := netip.ParseAddrPort(nodeAddr) // without it, the interfaces have the addresses
+	addresses, ips := endpoint.NodeAddresses(main.Addr()), []net.IP{ip}
+	for _, address := range addresses {
+		ips = append(ips, address.AsSlice())
 	}
-	handler, err := endpoint.New(cfg)
-	if err != nil {
-		return err
-	}
-	id, err := endpoint.CreateIdentity(ip)
+	id, err := endpoint.CreateIdentity(ips...)
 	if err != nil {
 		return err
 	}
@@ -120,10 +121,31 @@ func (f *endpointFlags) run(ctx context.Context, d *daemon.Daemon, node endpoint
 	if l == nil {
 		return nil
 	}
-	w := &f.watch
-	w.File, w.Dir, w.Root, w.Registerer, w.Logger = f.toml, f.certsDir, f.hostRoot, d.Metrics, d.Log
-	w.Target = &endpoint.Target{Address: "https://" + l.Addr().String(), Identity: id, Registries: f.registries}
+	defer l.Close()
+	_, port, _ := net.SplitHostPort(l.Addr().String())
 	group, ctx := errgroup.WithContext(ctx)
+	w := &f.watch
+	cfg := endpoint.Config{Node: node, Registries: f.registries, Registerer: d.Metrics, Logger: d.Log}
+	cfg.Routes = endpoint.RoutesConfig{
+		Addresses: addresses, Lookup: net.DefaultResolver.LookupNetIP, Write: w.WriteRoutes,
+		Listen: func(ip netip.Addr, h http.Handler) (string, error) { // a request calls this, so the group still runs
+			route, err := d.Bind(ctx, "containerd", net.JoinHostPort(ip.String(), port))
+			if err != nil {
+				return "", err
+			}
+			group.Go(func() error { return d.Serve(ctx, route, id.ServerTLS(), h) })
+			return "https://" + route.Addr().String(), nil
+		},
+	}
+	if slices.Contains(f.registries, endpoint.Default) {
+		cfg.Registries = nil // all
+	}
+	handler, err := endpoint.New(cfg)
+	if err != nil {
+		return err
+	}
+	w.File, w.Dir, w.Root, w.Registerer, w.Logger = f.toml, f.certsDir, f.hostRoot, d.Metrics, d.Log
+	w.Target = &endpoint.Target{Address: "https://" + l.Addr().String(), Identity: id, Registries: f.registries, Routes: handler.Routes()}
 	group.Go(func() error { return w.Run(ctx) })
 	group.Go(func() error { return d.Serve(ctx, l, id.ServerTLS(), handler) })
 	return group.Wait()

@@ -186,6 +186,6 @@ func runPeer(ctx context.Context, f *peerFlags) (err error) {
 	group.Go(func() error { return node.Run(ctx) })
 	group.Go(func() error { return runDriver(ctx) })
 	group.Go(func() error { f.previous.Clear(ctx); return nil })
-	group.Go(func() error { return f.endpoint.run(ctx, &f.Daemon, node.Images()) })
+	group.Go(func() error { return f.endpoint.run(ctx, &f.Daemon, node.Images(), f.Listen) })
 	return group.Wait()
 }
