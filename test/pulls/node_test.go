@@ -39,7 +39,7 @@ func eachContainerd(t *testing.T, test func(t *testing.T, program, version strin
 		if err != nil || len(fields) < 3 {
 			t.Fatalf("%s --version: %s, %v", program, out, err)
 		}
-		version := strings.TrimPrefix(fields[2], "v")
+		version, _, _ := strings.Cut(strings.TrimPrefix(fields[2], "v"), "+")
 		t.Run(version, func(t *testing.T) { test(t, program, version) })
 	}
 }
@@ -60,8 +60,8 @@ func (n *node) write(files map[string]string) {
 	}
 }
 
-// startNode starts containerd with the files. It reaches all registries through the proxy.
-func startNode(t *testing.T, program, proxy string, files map[string]string) *node {
+// startNode starts containerd with the files. It reaches all registries through the proxy, if there is one.
+func startNode(t *testing.T, program, proxy string, files map[string]string, env ...string) *node {
 	t.Helper()
 	root, err := os.MkdirTemp("", "pulls") //nolint:usetesting // the path of t.TempDir is too long for a socket
 	if err != nil {
@@ -75,7 +75,7 @@ func startNode(t *testing.T, program, proxy string, files map[string]string) *no
 		mount --bind "$1/etc" /etc && mount -t tmpfs none /run && mount -t tmpfs none /opt &&
 		exec "$0" --config ` + configFile + ` --root "$1/root" --state "$1/state" --address "$1/socket" >"$1/log" 2>&1`
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", script, program, root)
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HTTPS_PROXY=" + proxy}
+	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HTTPS_PROXY=" + proxy}, env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -61,8 +61,8 @@ type region struct {
 	directBlobs atomic.Int64
 }
 
-// newRegion starts registry, containerd and tracker. settings are further tables of containerd's configuration.
-func newRegion(t *testing.T, containerd string, settings ...string) *region {
+// newBareRegion starts only the registry.
+func newBareRegion(t *testing.T) *region {
 	t.Helper()
 	r := &region{t: t, Region: &regiontest.Region{Shoal: os.Getenv("SHOAL"), Dir: t.TempDir()}}
 	var stop func() error
@@ -70,6 +70,13 @@ func newRegion(t *testing.T, containerd string, settings ...string) *region {
 	r.registry, stop, err = regiontest.StartRegistry(context.WithoutCancel(t.Context()), registryserver.Config{Dir: scratch.Dir(t), Faults: r.fault})
 	must(t, err)
 	t.Cleanup(func() { must(t, stop()) })
+	return r
+}
+
+// newRegion starts registry, containerd and tracker. settings are further tables of containerd's configuration.
+func newRegion(t *testing.T, containerd string, settings ...string) *region {
+	t.Helper()
+	r := newBareRegion(t)
 	front := startFront(t, &httputil.ReverseProxy{Rewrite: func(p *httputil.ProxyRequest) {
 		p.SetURL(&url.URL{Scheme: "http", Host: r.registry.Addr().String()})
 		p.Out.Header.Set(directHeader, "1")
@@ -117,11 +124,17 @@ func (r *region) run(d *regiontest.Daemon) *regiontest.Daemon {
 	return d
 }
 
-// addPeer starts a peer that configures the containerd below root.
+// startPeer starts a peer that configures the containerd below root.
+func (r *region) startPeer(name, root string, flags ...string) *regiontest.Daemon {
+	r.t.Helper()
+	return r.run(r.NewNode(name, append(flags, regiontest.NoYield, "--keep-free=0", "--containerd-listen=127.0.0.1:0",
+		"--containerd-config", root+first, "--containerd-toml", root+configFile, "--containerd-root", root+"/root")...))
+}
+
+// addPeer is startPeer for only registryName, and waits until containerd is configured.
 func (r *region) addPeer(name, root string) *regiontest.Daemon {
 	r.t.Helper()
-	d := r.run(r.NewNode(name, regiontest.NoYield, "--keep-free=0", "--containerd-listen=127.0.0.1:0", "--containerd-config", root+first,
-		"--containerd-toml", root+configFile, "--containerd-root", root+"/root", "--containerd-registry", registryName))
+	d := r.startPeer(name, root, "--containerd-registry", registryName)
 	wait.Until(r.t, func() error { _, err := os.Stat(root + first + registryName + "/hosts.toml"); return err })
 	return d
 }

@@ -28,8 +28,8 @@ import (
 // registry has one image under all names in the domain .registry.test, and a private authority. Names that begin with
 // "client" need a client certificate. It is behind a proxy, because containerd does not verify registries on loopback.
 type registry struct {
-	proxy     string
-	cert, key string // in PEM; the certificate is the authority, and is for both server and client
+	address, proxy string
+	cert, key      string // in PEM; the certificate is the authority, and is for both server and client
 }
 
 func startRegistry(t *testing.T) *registry {
@@ -40,6 +40,12 @@ func startRegistry(t *testing.T) *registry {
 // startFront is startRegistry for the images of a handler.
 func startFront(t *testing.T, images http.Handler) *registry {
 	t.Helper()
+	return startFrontAt(t, "127.0.0.1", images)
+}
+
+// startFrontAt is startFront for a registry that is also reached directly, at an IP address.
+func startFrontAt(t *testing.T, ip string, images http.Handler) *registry {
+	t.Helper()
 	r := new(registry)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -47,7 +53,7 @@ func startFront(t *testing.T, images http.Handler) *registry {
 	}
 	template := &x509.Certificate{
 		DNSNames: []string{"*.registry.test"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		IsCA: true, BasicConstraintsValid: true,
+		IsCA: true, BasicConstraintsValid: true, IPAddresses: []net.IP{net.ParseIP(ip)},
 	}
 	template.Subject.CommonName = "registry"
 	der, errCert := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
@@ -58,12 +64,17 @@ func startFront(t *testing.T, images http.Handler) *registry {
 	r.cert = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	r.key = string(pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}))
 
-	server := httptest.NewUnstartedServer(images)
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", ip+":0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.address = l.Addr().String()
+	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: images}}
 	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, ClientAuth: tls.RequestClientCert}
 	server.StartTLS()
 	t.Cleanup(server.Close)
-	proxy := httptest.NewServer(tunnelTo(server.Listener.Addr().String()))
+	proxy := httptest.NewServer(tunnelTo(r.address))
 	t.Cleanup(proxy.Close)
 	r.proxy = proxy.URL
 	return r
