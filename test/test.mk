@@ -340,17 +340,28 @@ $(PLATFORM_TOOLS)/containerd-%/installed:
 	cd $(@D) && dpkg-deb --extract containerd_*.deb . && rm containerd_*.deb && ln -s usr/bin bin
 	touch $@
 
+# The newest patch release of each older line that containerd supports (its RELEASES.md). The newest line is in test/tools/go.mod.
+# Each is built from its own module, with the dependencies of its release. They compile faster without optimization.
+CONTAINERD_RELEASES := 2.0.15 2.3.9
+OLDER_CONTAINERDS := $(PLATFORM_TOOLS)/containerd-1.6 $(CONTAINERD_RELEASES:%=$(PLATFORM_TOOLS)/containerd/%)
+$(PLATFORM_TOOLS)/containerd/%/installed:
+	from=$$(go mod download -json github.com/containerd/containerd/v2@v$* | sed -n 's/.*"Dir": "\(.*\)",/\1/p') && \
+	  go build -C "$${from:?}" -mod=readonly -tags no_btrfs,no_devmapper,no_zfs -gcflags='all=-N -l -dwarf=false' -ldflags='-s -w' \
+	  -o $(CURDIR)/$(@D)/bin/ ./cmd/containerd
+	touch $@
+
 # Compares the peer's rules for containerd's configuration and snapshotters with real containerd programs, and lets these pull while
 # parts of Shoal fail. Needs what make test-disks needs, and Linux 6.2.
 # make test-pulls ARGS="-run TestPullsSurvive//tracker -v"
-test-pulls: bin/shoal bin/test-disk tools $(PLATFORM_TOOLS)/containerd-1.6/installed #: test pulls with real containerd programs
-	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_CONTAINERDS=$(CURDIR)/$(PLATFORM_TOOLS)/containerd-1.6/bin/containerd \
-	  SHOAL_TEST_DISK=$(CURDIR)/bin/test-disk $(PLATFORM_TEST) -timeout 30m -parallel 6 -count 1 ./test/pulls ./peer/internal/snapshots $(ARGS)
+# make test-pulls CONTAINERD_RELEASES= ARGS="-run TestPrivateImages -v"
+test-pulls: bin/shoal bin/test-disk tools $(OLDER_CONTAINERDS:%=%/installed) #: test pulls with real containerd programs
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_CONTAINERDS=$(subst $() ,:,$(OLDER_CONTAINERDS:%=$(CURDIR)/%/bin/containerd)) \
+	  SHOAL_TEST_DISK=$(CURDIR)/bin/test-disk $(PLATFORM_TEST) -timeout 90m -parallel 6 -count 1 ./test/pulls ./peer/internal/snapshots $(ARGS)
 
-# One of these pulls, for .ci/run. Needs root.
+# Two of these pulls, for .ci/run. Needs root.
 .PHONY: test-one-pull
-test-one-pull: bin/shoal tools #: end the mirror while containerd pulls a layer
-	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -count 1 ./test/pulls -run 'TestPullsSurvive//^mirror_ends_within' $(ARGS)
+test-one-pull: bin/shoal tools #: pull a private image, and end the mirror while containerd pulls a layer
+	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) $(GOTEST) -count 1 ./test/pulls -run 'TestPullsSurvive//^mirror_ends_within|TestPrivateImages$$//^a_private_address' $(ARGS)
 
 # Runs the tests that depend on the kernel in a virtual machine: Debian's Linux with only cgroup v2, and with SELinux.
 KERNEL := bin/kernel
