@@ -38,7 +38,8 @@ type incompleteError struct{ err *publish.IncompleteError }
 
 // Error implements error.
 func (e incompleteError) Error() string {
-	return "the model is incomplete (spec.modelSource.allowIncomplete packs it nevertheless): " + conditions.FirstOf(e.err.Problems, "; ")
+	const remedy = "to pack it nevertheless, set spec.modelSource.allowIncomplete, or add allowIncomplete=true to a Pod's annotation"
+	return "the model is incomplete (" + remedy + "): " + conditions.FirstOf(e.err.Problems, "; ")
 }
 
 // Unwrap returns the cause.
