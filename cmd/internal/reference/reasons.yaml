@@ -419,6 +419,11 @@
     means: "Shoal cannot create the placeholder Pod with which a Pod with `shoal.dev/schedule: required` asks an autoscaler for a node."
     who: either
     do: Create the Pod without that label, or ask the operator to adapt the Helm values `placeholders` to the cluster's policies.
+  - name: NodeRefused
+    in: Warning
+    means: "The scheduler does not start a Pod with `shoal.dev/schedule: required` on a node that has its models. Shoal [tries another node](scheduling.md#how-shoal-picks-a-node)."
+    who: either
+    do: If the Event repeats, remove the scheduler's reason that it names, or preload the model on a node that suits the Pod.
   - {name: ImagePrefetching, in: Normal, who: nobody, means: The node fetches a container image of the Pod beside the model.}
   - {name: ImagePrefetched, in: Normal, who: nobody, means: The node has that container image.}
   - {name: ImageNotPrefetched, in: Normal, who: nobody, means: "Shoal leaves a container image to the kubelet, which pulls it as usual. The message says why."}
