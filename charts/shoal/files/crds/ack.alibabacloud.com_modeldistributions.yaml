@@ -359,7 +359,7 @@ spec:
                             && !self.contains('..')
                       secret:
                         description: 'The Secret with the access token in the key
-                          token. Default: anonymous access to public models.'
+                          token or HF_TOKEN. Default: anonymous access to public models.'
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -463,7 +463,8 @@ spec:
                             && !self.contains('..')
                       secret:
                         description: 'The Secret with the access token in the key
-                          token. Default: anonymous access to public models.'
+                          token or MODELSCOPE_API_TOKEN. Default: anonymous access
+                          to public models.'
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1644,6 +1645,11 @@ spec:
                 required:
                 - key
                 type: object
+              verified:
+                description: |-
+                  How far the packed files were verified against the source, for example "2 files by sha256, 1 file only by size".
+                  It is empty for uploads, volumes and copied images, and if the image was found in a registry while its source was away.
+                type: string
               warnings:
                 description: What the packing has noticed without failing, for example
                   a pattern that matches no file.
