@@ -130,10 +130,15 @@ func (e *Endpoint) serveAt(w http.ResponseWriter, r *http.Request, at *listener)
 			panic(http.ErrAbortHandler) // the client has left
 		}
 		answer := refusalFor(t, err)
-		status = answer.status
-		if challenge := w.Header().Get("Www-Authenticate"); challenge != "" && r.Header.Get("Authorization") == "" {
+		switch challenge := w.Header().Get("Www-Authenticate"); {
+		case challenge == "":
+		case e.routes.cfg.leadsIntoNode(r.Context(), ns, challenge):
+			w.Header().Del("Www-Authenticate")
+			answer = &refusal{http.StatusNotFound, "UNSUPPORTED", "the registry names a token service on this node: ask it yourself"}
+		case r.Header.Get("Authorization") == "":
 			e.routes.noteChallenge(ns, r, challenge)
 		}
+		status = answer.status
 		e.log.Debug("request refused", "path", r.URL.Path, "registry", ns, "status", status, "error", err)
 		pullapi.WriteError(w, answer.status, answer.code, answer.message)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"net/url"
 	"slices"
 	"time"
 )
@@ -72,4 +73,20 @@ func (c *RoutesConfig) rangeOfHost(ctx context.Context, host string) addressRang
 		return otherRange
 	}
 	return first
+}
+
+// leadsIntoNode reports whether a registry elsewhere names a token service on loopback. containerd's policy refuses that
+// from the registry, but would follow it from an endpoint that is on loopback itself.
+func (c *RoutesConfig) leadsIntoNode(ctx context.Context, registry, challenge string) bool {
+	if c.Lookup == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTime)
+	defer cancel()
+	isOnNode := func(at url.URL) bool {
+		all, _ := c.Lookup(ctx, "ip", at.Hostname()) // behind a proxy, a node may know no names
+		return slices.ContainsFunc(all, netip.Addr.IsLoopback)
+	}
+	realms := realmPattern.FindAllString(challenge, 2) // of several, containerd might take another than the first
+	return (len(realms) > 1 || isOnNode(realmOf(challenge))) && !isOnNode(url.URL{Host: registry})
 }

@@ -147,6 +147,27 @@ func TestWhichRegistriesGetRoutes(t *testing.T) {
 	}
 }
 
+// containerd would follow the endpoint to a service on loopback, but not the registry.
+func TestChallengeDoesNotLeadIntoTheNode(t *testing.T) {
+	for name, c := range map[string]struct {
+		registry, realm string
+		status          int
+	}{
+		"a public registry":      {"11.0.0.1", "https://127.0.0.1:10250", http.StatusNotFound},
+		"a private one":          {"private.test", "https://[::1]", http.StatusNotFound},
+		"in a second realm":      {"11.0.0.1", `https://11.0.0.1",realm="https://127.0.0.1`, http.StatusNotFound},
+		"a registry on the node": {"127.0.0.1:5000", "https://127.0.0.1:5001", http.StatusUnauthorized},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				if status := startRouted(t, c.realm, nil).ask(address, http.MethodHead, c.registry, ""); status != c.status {
+					t.Errorf("status %d, want %d", status, c.status)
+				}
+			})
+		})
+	}
+}
+
 func TestRouteInFoldersOfOthers(t *testing.T) {
 	const own, other = certsDir + "/private.test/", certsDir + "/_default/"
 	for name, c := range map[string]struct {
