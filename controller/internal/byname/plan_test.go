@@ -14,6 +14,7 @@ import (
 	"k8s.io/client-go/tools/events"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
@@ -76,7 +77,9 @@ func (n *team) settle(after time.Duration, models int, words ...string) {
 	n.t.Fatal("the plans do not end")
 }
 
-var sourceFails = []metav1.Condition{{Type: v1alpha1.ConditionSourceResolved, Status: "False", Reason: "SourceFailed", Message: "it is gated"}}
+var sourceFails = []metav1.Condition{
+	{Type: v1alpha1.ConditionSourceResolved, Status: "False", Reason: "SourceFailed", Message: "it is gated" + sources.LoginAdvice},
+}
 
 func TestLimits(t *testing.T) {
 	n := newTeam(t)
