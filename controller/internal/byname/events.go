@@ -69,7 +69,7 @@ func (r *request) describe(md *v1alpha1.ModelDistribution, enlarge string) note 
 		if delay := delayOf(md); delay != "" {
 			progress = ": " + conditions.Truncate(delay, conditions.MaxMessageBytes*2/3)
 		} else if d := md.Status.Draft; d != nil && d.Digest != "" {
-			progress = ": the Pod's node fetches it before it is packed"
+			progress = ": if a node has room for the Pod, it fetches the model before the packing ends"
 		} else if p := md.Status.Packing; p != nil && p.TotalBytes > 0 {
 			progress = fmt.Sprintf(": %d%% packed", min(4, 5*(p.DoneBytes+p.ReusedBytes)/p.TotalBytes)*20)
 		}
