@@ -76,8 +76,8 @@ require (
 	k8s.io/klog/v2 v2.140.0
 	k8s.io/kubelet v0.37.3
 	k8s.io/streaming v0.37.3
-	mvdan.cc/sh/v3 v3.15.0
 	lukechampine.com/blake3 v1.5.2
+	mvdan.cc/sh/v3 v3.15.0
 	oras.land/oras-go/v2 v2.7.1
 	sigs.k8s.io/cli-utils v0.37.2
 	sigs.k8s.io/controller-runtime v0.25.3
