@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	godigest "github.com/opencontainers/go-digest"
+
 	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/test/cluster"
@@ -55,7 +57,7 @@ func (r *region) fetchedOn(t *testing.T, model string, nodes []string) (node str
 	await(t, func() string {
 		asked := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
 			set, err := r.tracker.Desired(within(t), node, "", 0)
-			return err != nil || !slices.ContainsFunc(set.Models, func(m wire.DesiredModel) bool { return m.Name == "default."+model && !m.Awaited })
+			return err != nil || !slices.ContainsFunc(set.Models, func(m wire.DesiredModel) bool { return m.Name == "default."+model && m.Awaited })
 		})
 		if len(asked) != 1 {
 			return fmt.Sprintf("the nodes %q are asked for %s, want one of %q", asked, model, nodes)
@@ -98,7 +100,7 @@ func TestDevices(t *testing.T) {
 	for label, metadata := range map[string]string{"first": "", "required": required} {
 		for _, way := range []string{"claim", "template", "resource"} {
 			p := &firstPod{name: label + "-" + way}
-			p.model, p.reference = modeluse.Model{Kind: "hf", Name: "o/" + p.name}.ClaimName(), draft.Reference(draft.ID(p.name, "1"), digest)
+			p.model, p.reference = modeluse.Model{Kind: "hf", Name: "o/" + p.name}.ClaimName(), draft.Reference(draft.ID(p.name, "1"), godigest.Digest(digest))
 			pods = append(pods, p)
 			manifest := gpuServer(p.name, metadata, "", p.model)
 			switch way {
@@ -154,6 +156,7 @@ func TestRulesOfTheScheduler(t *testing.T) {
 	// Shoal does not look at host ports.
 	withPort := strings.NewReplacer("image: vllm", "image: vllm, ports: [{containerPort: 80, hostPort: 80}]").Replace
 	s.admitted(t, withPort(vllm("", "nodeName: a")))
+	s.admitted(t, strings.Replace(vllm("", "nodeName: b"), "name: vllm", "name: equal", 1)) // b is as full as a
 	s.admitted(t, gpuServer("filler", "", "nodeName: c"))
 	s.admitted(t, withPort(gpuServer("port", required, "", "one")))
 	if got := r.fetchedOn(t, "one", []string{"a", "b", "c"}); got != "a" {
