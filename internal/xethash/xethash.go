@@ -2,7 +2,7 @@
 // the kind "Xet V2" list no other checksum for their large files. Packings call it.
 //
 // A file is cut into chunks where its content says so. Its hash is the root of a tree above the
-// chunks' hashes. See huggingface/hub-docs, docs/xet/chunking.md and hashing.md.
+// chunks' hashes. See huggingface/hub-docs/docs/xet/chunking.md and hashing.md.
 package xethash
 
 import (

@@ -17,7 +17,7 @@ import (
 // This file lets containerd get tokens for the endpoint, and notices if it gets none.
 //
 // From 2.0.15, 2.3.9 and 2.4.4, a host of hosts.toml may send containerd only to public addresses, and to those of its
-// own range (containerd, docs/destination-policy.md). So an endpoint on loopback cannot name a token service on a private
+// own range (containerd/docs/destination-policy.md). So an endpoint on loopback cannot name a token service on a private
 // address. Such a registry gets a route: a further host, at the node's own address in the same range. There, containerd
 // follows exactly what it would follow from the registry itself.
 //

@@ -276,14 +276,15 @@ func TestNodeAddressesPreferTheMainOne(t *testing.T) {
 // FuzzChallenge: a message stays short, and has neither the password nor the query of a token service's address.
 func FuzzChallenge(f *testing.F) {
 	f.Add("https://user:hunter2@private.test")
+	f.Add(`http://private.test/?key=hunter2`)
 	f.Add(`http://private.test/?key=hunter2",realm=x`)
 	f.Fuzz(func(t *testing.T, realm string) {
 		synctest.Test(t, func(t *testing.T) {
 			n := startRouted(t, realm, nil)
-			n.ask(address, http.MethodHead, "private.test", "")
+			isRelayed := n.ask(address, http.MethodHead, "private.test", "") == http.StatusUnauthorized
 			n.ask(address, http.MethodGet, "private.test", "")
 			got := n.problem()
-			if got == "" || len(got) > 1024 || strings.Contains(got, ":hunter2@") || strings.Contains(got, "?key=hunter2") {
+			if isRelayed != (got != "") || len(got) > 1024 || strings.Contains(got, ":hunter2@") || strings.Contains(got, "?key=hunter2") {
 				t.Errorf("the problem is %q", got)
 			}
 		})

@@ -73,7 +73,7 @@ func OpaqueID(digits int) ID {
 	return func(f File) string { return hexSHA256([]byte(f.changed + f.Path))[:digits] }
 }
 
-// pointer returns what git has of a large file (git-lfs/git-lfs, docs/spec.md).
+// pointer returns what git has of a large file (git-lfs/docs/spec.md).
 func (e entry) pointer() []byte {
 	return fmt.Appendf(nil, "version https://git-lfs.github.com/spec/v1\noid sha256:%s\nsize %d\n", e.sha256, e.size)
 }

@@ -136,19 +136,19 @@ func (a *assembly) lackOf(p part) string {
 		return lacksFiles
 	case len(a.filesOf[p.folder]) == 0 || !p.needsWeights:
 		return ""
-	case len(found) == 0 && (p.isStandard || a.has(p.folder, partConfig)):
+	case len(found) == 0 && (p.isStandard || a.hasConfig(p.folder)):
 		return lacksWeights
 	}
 	isPlain := func(file string) bool { return path.Dir(file) == p.folder && standard.sets.MatchString(setName(file)) }
 	// Some modules of sentence-transformers have settings with other names, or none.
-	if p.isStandard && path.Base(a.list) != moduleList && slices.ContainsFunc(found, isPlain) && !a.has(p.folder, partConfig) {
+	if p.isStandard && path.Base(a.list) != moduleList && slices.ContainsFunc(found, isPlain) && !a.hasConfig(p.folder) {
 		return partConfig
 	}
 	return ""
 }
 
-func (a *assembly) has(dir, name string) bool {
-	_, ok := a.sizes[path.Join(dir, name)]
+func (a *assembly) hasConfig(dir string) bool {
+	_, ok := a.sizes[path.Join(dir, partConfig)]
 	return ok
 }
 
@@ -159,7 +159,7 @@ func (a *assembly) isAtTop(p part) bool {
 	case path.Base(a.list) != pipelineList:
 		return false
 	case p.needsWeights:
-		return a.has(a.dir, partConfig) && len(a.weightsOf[""]) > 0
+		return a.hasConfig(a.dir) && len(a.weightsOf[""]) > 0
 	}
 	return slices.ContainsFunc(a.filesOf[""], func(file string) bool {
 		return path.Dir(file) == a.dir && libraryConfig.MatchString(path.Base(file))
@@ -187,7 +187,7 @@ func (a *assembly) isLeftOutOnPurpose(p part) bool {
 // configuration, other parts have weights, and no file outside the parts can replace it.
 func (a *assembly) isInterrupted(p part) bool {
 	const optional = "safety_checker" // programs often pass None for it
-	hasOnlyConfig := p.isStandard && a.has(p.folder, partConfig) && len(a.weightsOf[p.folder]) == 0 && !a.withWeights[p.folder]
+	hasOnlyConfig := p.isStandard && a.hasConfig(p.folder) && len(a.weightsOf[p.folder]) == 0 && !a.withWeights[p.folder]
 	return a.list == pipelineList && p.folder != optional && hasOnlyConfig && len(a.weightsOf) > 0 && len(a.weightsOf[""]) == 0
 }
 

@@ -279,7 +279,7 @@ func (s *Source) head(ctx context.Context, commit, name string) (d description, 
 	return d, err
 }
 
-// maxPointerBytes is the size of the longest pointer (git-lfs/git-lfs, docs/spec.md).
+// maxPointerBytes is the size of the longest pointer (git-lfs/docs/spec.md).
 const maxPointerBytes = 1024
 
 // describe is head, but always finds the size. If no answer and no list has it, it reads the file.
