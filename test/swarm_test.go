@@ -169,7 +169,8 @@ func TestNodeKilled(t *testing.T) {
 	r.start(victim)
 	r.awaitFiles(image, files, victim)
 	m := r.awaitReady(victim, "v1")
-	if got, missing := m.RegistryBytes+m.PeerBytes, imageSize(image)-before; got > missing {
+	// A layer's short last piece can arrive twice, because a session keeps it requested to get connections.
+	if got, missing := m.RegistryBytes+m.PeerBytes, imageSize(image)-before; got-m.WastedBytes > missing || m.WastedBytes > missing/100 {
 		t.Errorf("the node fetched %d bytes after its restart, %d were missing: %+v", got, missing, m)
 	}
 }
