@@ -175,7 +175,7 @@ func (r *requests) update(ctx context.Context, need downloadNeed, waiting []*cor
 	before, neighbours := r.current, slices.Clone(need.running)
 	arriving := r.arriving(&need)
 	r.current, r.trials = map[download]bool{}, continueTrials(r.trials, waiting, now)
-	for _, pod := range waiting {
+	for _, pod := range r.placedFirst(waiting) {
 		place := placement{pod: withoutRequirement(pod), models: need.required[requiredLabel(pod)]}
 		place.fetchable = !slices.ContainsFunc(place.models, func(model string) bool { return !need.fetchable[model] })
 		place.free = isEarly(pod) && !slices.ContainsFunc(place.models, func(model string) bool { return need.unfinished[model] })
@@ -212,6 +212,20 @@ func (r *requests) update(ctx context.Context, need downloadNeed, waiting []*cor
 	}
 	r.placed = placed
 	return placed
+}
+
+// placedFirst puts the Pods that have a node already before the others. Otherwise, an older Pod whose model comes later
+// would take such a node, and its download would begin again elsewhere.
+func (r *requests) placedFirst(waiting []*corev1.Pod) []*corev1.Pod {
+	var placed, others []*corev1.Pod
+	for _, pod := range waiting {
+		if r.trials[pod.UID].node != "" {
+			placed = append(placed, pod)
+		} else {
+			others = append(others, pod)
+		}
+	}
+	return append(placed, others...)
 }
 
 // arriving returns the models that a requested node is fetching.

@@ -70,3 +70,23 @@ func TestRequests(t *testing.T) {
 		}
 	}
 }
+
+func TestOlderPodTakesNoNodeThatDownloads(t *testing.T) {
+	older, younger := waitingPod(t, "older", ""), waitingPod(t, "younger", "")
+	older.Namespace, older.Spec.Affinity = "other", nil
+	require(older, older.Namespace)
+	nodes := []corev1.Node{gpuNode("a1"), gpuNode("a2")}
+	for i := range nodes {
+		nodes[i].Status.Allocatable["nvidia.com/gpu"] = resource.MustParse("1")
+	}
+	need := downloadNeed{
+		required:  map[string][]string{requiredLabel(older): {"late"}, requiredLabel(younger): {"early"}},
+		fetchable: map[string]bool{"early": true, "late": true}, hasPeer: map[string]bool{"a1": true, "a2": true},
+	}
+	var r requests
+	r.update(t.Context(), need, []*corev1.Pod{younger}, newChooser(nodes, nil), time.Unix(1, 0))
+	r.update(t.Context(), need, []*corev1.Pod{older, younger}, newChooser(nodes, nil), time.Unix(2, 0))
+	if got := fmt.Sprint(r.byModel(nil)); got != "map[early:[a1] late:[a2]]" {
+		t.Errorf("the downloads are %s", got)
+	}
+}
