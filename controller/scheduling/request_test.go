@@ -85,8 +85,10 @@ func TestOlderPodTakesNoNodeThatDownloads(t *testing.T) {
 	}
 	var r requests
 	r.update(t.Context(), need, []*corev1.Pod{younger}, newChooser(nodes, nil), time.Unix(1, 0))
-	r.update(t.Context(), need, []*corev1.Pod{older, younger}, newChooser(nodes, nil), time.Unix(2, 0))
-	if got := fmt.Sprint(r.byModel(nil)); got != "map[early:[a1] late:[a2]]" {
-		t.Errorf("the downloads are %s", got)
+	for _, need.kept = range []map[string]bool{{"a1": true}, {"a1": true, "a2": true}} {
+		r.update(t.Context(), need, []*corev1.Pod{older, younger}, newChooser(nodes, nil), time.Unix(2, 0))
+		if got := fmt.Sprint(r.byModel(nil)); got != "map[early:[a1] late:[a2]]" {
+			t.Errorf("with keepers on %v, the downloads are %s", need.kept, got)
+		}
 	}
 }

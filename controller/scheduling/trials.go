@@ -65,22 +65,25 @@ func continueTrials(before map[types.UID]*trial, waiting []*corev1.Pod, now time
 	return all
 }
 
-// score turns the rank of a node into a score for bestNode. lacks says whether the node lacks any of the Pod's models.
+// score turns the rank of a node into a score for bestNode. Within a rank, the last choice comes first, so that Pods do not
+// swap their nodes. Then come kinds of nodes that were not refused. lacks says whether the node lacks any of the models.
 func (t *trial) score(n *corev1.Node, rank int, lacks bool) int {
-	if len(t.refused) == 0 || rank == 0 {
-		return rank
-	}
-	// The scheduler sees all nodes with the models. Trying each of them would only interrupt a download.
-	if _, isRefused := t.refused[n.Name]; isRefused || !lacks && n.Name != t.node {
+	const perRank = 3
+	_, isRefused := t.refused[n.Name]
+	switch {
+	case rank == 0 || isRefused:
+		return 0
+	case n.Name == t.node:
+		return perRank*rank + 2
+	case len(t.refused) > 0 && !lacks: // the scheduler sees all such nodes, and trying each would only interrupt a download
 		return 0
 	}
-	kind := kindOf(n)
 	for _, r := range t.refused {
-		if r.kind == kind {
-			return 2 * rank
+		if r.kind == kindOf(n) {
+			return perRank * rank
 		}
 	}
-	return 2*rank + 1
+	return perRank*rank + 1
 }
 
 // observe notes the choice of one pass, which may be nil. couldStart says whether Shoal sees nothing that keeps the Pod
