@@ -29,6 +29,8 @@ type Registry struct {
 	CAFile string // of its authority, empty without TLS
 	Dir    string // where it keeps its blobs
 
+	CertFile, KeyFile string // for its machine's address, empty without TLS
+
 	Machine *Host // for what is to run beside it
 
 	host *host
@@ -72,8 +74,8 @@ func (w *World) newRegistry(ctx context.Context, name string, o RegistryOptions)
 		if err := ca.serve("registry", []string{ip}, name); err != nil {
 			return nil, err
 		}
-		config += fmt.Sprintf("  tls: {certificate: %q, key: %q}\n", ca.path("registry.crt"), ca.path("registry.key"))
-		r.CAFile = ca.path("ca.crt")
+		r.CAFile, r.CertFile, r.KeyFile = ca.path("ca.crt"), ca.path("registry.crt"), ca.path("registry.key")
+		config += fmt.Sprintf("  tls: {certificate: %q, key: %q}\n", r.CertFile, r.KeyFile)
 		roots := x509.NewCertPool()
 		roots.AddCert(ca.cert)
 		scheme, client = "https", &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}}

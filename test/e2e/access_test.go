@@ -279,7 +279,7 @@ func (a *access) try(p *puller, at cell) {
 		}
 	}
 	if at.address {
-		auth.ServerAddress = "http://" + a.region.registry.Host
+		auth.ServerAddress = "https://" + a.region.registry.Host
 	}
 	given := func() (manifests, blobs int) { // by the node
 		if at.endpoint == "up" {
@@ -410,7 +410,7 @@ func (a *access) noPasswords(processes ...*cluster.Process) {
 // gets the password. If not, the earlier tests with the impostor would prove nothing.
 func (a *access) fooled(p *puller, im *impostor, good login) bool {
 	host := a.region.registry.Host
-	text := fmt.Sprintf("server = \"http://%s\"\n[host.\"http://%s\"]\n", host, endpointAddress)
+	text := fmt.Sprintf("server = \"https://%s\"\nca = %q\n[host.\"http://%s\"]\n", host, a.region.registry.CAFile, endpointAddress)
 	if err := p.node.WriteFile(within(a.t), filepath.Join("/etc/containerd/certs.d", host, "hosts.toml"), text); err != nil {
 		a.t.Fatal(err)
 	}
@@ -440,7 +440,7 @@ func TestAccess(t *testing.T) {
 		Users: map[string]string{"mirror": "own", "alice": good.password, "bob": a.logins[3].password, "carol": revoked.password},
 		May:   map[string][]string{"mirror": {private}, "alice": {private}, "bob": {"team/other"}, "carol": {private}},
 	}
-	registry, err := w.AddRegistry(t.Context(), "tokens", cluster.RegistryOptions{Auth: server.prepare(t)})
+	registry, err := w.AddRegistry(t.Context(), "tokens", server.prepare(t, true))
 	if err != nil {
 		t.Fatal(err)
 	}

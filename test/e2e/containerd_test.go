@@ -74,6 +74,9 @@ func newRegion(t *testing.T, w *cluster.World, registry *cluster.Registry, nodes
 	ip := r.machine.IP
 	r.tracker = start("tracker", at(ip, trackerAdmin), r.machine.Start, "tracker", "--listen", at(ip, trackerPort), "--certs", issue("tracker"))
 	upstream := fmt.Sprintf("{name: %[1]q, address: 'http://%[1]s', credentials: %[2]q}", registry.Host, login)
+	if registry.CAFile != "" {
+		upstream = fmt.Sprintf("{name: %q, ca: %q, credentials: %q}", registry.Host, registry.CAFile, login)
+	}
 	r.mirror = start("mirror", at(ip, mirrorAdmin), r.machine.Start, "mirror", "--listen", at(ip, mirrorPort), "--certs", issue("mirror"),
 		"--dir", filepath.Join(dir, "mirror"), "--upstream", upstream)
 	for _, n := range nodes {

@@ -31,11 +31,14 @@ func newEngines(t testing.TB, w *cluster.World, s *sample, nodes int, upstreams 
 	var err error
 	e.public, err = w.AddRegistry(t.Context(), "public", cluster.RegistryOptions{})
 	must(t, err)
-	e.private, err = w.AddRegistry(t.Context(), "private", cluster.RegistryOptions{Auth: server.prepare(t)})
+	e.private, err = w.AddRegistry(t.Context(), "private", server.prepare(t, false))
 	must(t, err)
 	server.start(t, e.private)
 	c, err := w.AddClusterWith(t.Context(), "one", nodes, cluster.Options{VerifyPulls: true})
 	must(t, err)
+	for _, n := range c.Nodes {
+		allowPlainTokens(t, n)
+	}
 	client, err := c.Client()
 	must(t, err)
 	e.installation = newInstallation(t, c, client)

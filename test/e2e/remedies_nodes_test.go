@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/internal/testkit/remedy"
-	"github.com/shoal-project/shoal/test/cluster"
 )
 
 // TestRemediesForNodes is like TestReportedRemedies, for containerd, for Pods' volumes, and for where Shoal's Pods run.
@@ -55,10 +54,11 @@ echo 'server = "https://elsewhere.test"' >/etc/containerd/certs.d/other.test/hos
 func (u firstUser) followEngineImage(user *remedy.User) {
 	t, node := u.t, u.cluster.Nodes[1]
 	server := tokens{Users: map[string]string{"alice": "secret"}, May: map[string][]string{"alice": {"team/engine"}}}
-	private, err := u.world.AddRegistry(t.Context(), "private", cluster.RegistryOptions{Auth: server.prepare(t)})
+	private, err := u.world.AddRegistry(t.Context(), "private", server.prepare(t, false))
 	must(t, err)
 	server.start(t, private)
 	must(t, node.Trust(within(t), private))
+	allowPlainTokens(t, node)
 	for _, n := range u.cluster.Nodes {
 		u.run(n.Inside("mkdir", "-p", "/run/earlier")...)
 	}

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -8,9 +9,11 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,11 +24,12 @@ import (
 
 // tokens is the configuration of tokenapp.
 type tokens struct {
-	Addr            string
-	Key             []byte
-	Issuer, Service string
-	Users           map[string]string   // passwords
-	May             map[string][]string // repositories
+	Addr              string
+	CertFile, KeyFile string
+	Key               []byte
+	Issuer, Service   string
+	Users             map[string]string   // passwords
+	May               map[string][]string // repositories
 
 	file   string // this, for the server
 	server *cluster.Process
@@ -33,9 +37,9 @@ type tokens struct {
 
 const tokenPort = 5001
 
-// prepare creates a key, and returns the section auth of the registry's configuration. The token server runs on the
-// registry's machine.
-func (s *tokens) prepare(t testing.TB) (auth string) {
+// prepare creates a key, and returns the options of a registry. The token server runs on the registry's machine, with
+// its certificate. Without TLS, pulls come through the peer only after allowPlainTokens.
+func (s *tokens) prepare(t testing.TB, withTLS bool) cluster.RegistryOptions {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -55,17 +59,42 @@ func (s *tokens) prepare(t testing.TB) (auth string) {
 	if err := os.WriteFile(jwks, []byte(keys), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	return fmt.Sprintf("{token: {realm: \"http://{ip}:%d/token\", service: %q, issuer: %q, jwks: %q}}", tokenPort, s.Service, s.Issuer, jwks)
+	realm := fmt.Sprintf("http://{ip}:%d/token", tokenPort)
+	if withTLS {
+		realm = strings.Replace(realm, "http", "https", 1)
+	}
+	auth := fmt.Sprintf("{token: {realm: %q, service: %q, issuer: %q, jwks: %q}}", realm, s.Service, s.Issuer, jwks)
+	return cluster.RegistryOptions{Auth: auth, TLS: withTLS}
+}
+
+// allowPlainTokens follows the manual's remedy for a token service without TLS: it turns containerd's destination policy off.
+func allowPlainTokens(t testing.TB, n *cluster.Node) {
+	t.Helper()
+	const file, images = "/etc/containerd/config.toml", "[plugins.'io.containerd.cri.v1.images']\n"
+	config, err := n.Run(within(t), "cat", file)
+	must(t, err)
+	config = strings.Replace(config, images, images+"  enforce_local_pull_destination_policy = false\n", 1)
+	config += "\n[plugins.'io.containerd.transfer.v1.local']\n  enforce_destination_policy = false\n"
+	must(t, n.WriteFile(within(t), file, config))
+	must(t, n.Containerd.Stop())
+	must(t, n.Containerd.Start(within(t)))
 }
 
 // start starts the token server on the registry's machine.
 func (s *tokens) start(t testing.TB, r *cluster.Registry) {
 	t.Helper()
-	s.Addr = fmt.Sprintf("%s:%d", r.Machine.IP, tokenPort)
+	s.Addr, s.CertFile, s.KeyFile = fmt.Sprintf("%s:%d", r.Machine.IP, tokenPort), r.CertFile, r.KeyFile
 	s.file = filepath.Join(t.TempDir(), "tokens.json")
 	s.write(t)
+	listens := func(ctx context.Context) error {
+		conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", s.Addr)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	}
 	var err error
-	if s.server, err = r.Machine.Start(within(t), "tokens", answers("http://"+s.Addr+"/token"), buildProgram(t, "./tokenapp"), s.file); err != nil {
+	if s.server, err = r.Machine.Start(within(t), "tokens", listens, buildProgram(t, "./tokenapp"), s.file); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -107,7 +136,7 @@ func TestTokens(t *testing.T) {
 		Users: map[string]string{"mirror": "own", "alice": "secret", "bob": "other"},
 		May:   map[string][]string{"mirror": {private}, "alice": {private}, "bob": {"team/other"}},
 	}
-	registry, err := w.AddRegistry(t.Context(), "tokens", cluster.RegistryOptions{Auth: server.prepare(t)})
+	registry, err := w.AddRegistry(t.Context(), "tokens", server.prepare(t, true))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,11 +19,12 @@ import (
 
 // server is the configuration, and who answers.
 type server struct {
-	Addr            string
-	Key             []byte // SEC 1, of P-256; its name is "test"
-	Issuer, Service string
-	Users           map[string]string   // passwords
-	May             map[string][]string // the repositories that a user may read and write
+	Addr              string
+	CertFile, KeyFile string // empty without TLS
+	Key               []byte // SEC 1, of P-256; its name is "test"
+	Issuer, Service   string
+	Users             map[string]string   // passwords
+	May               map[string][]string // the repositories that a user may read and write
 
 	key *ecdsa.PrivateKey
 }
@@ -48,6 +49,9 @@ func run(file string) error {
 		return err
 	}
 	web := &http.Server{Addr: s.Addr, Handler: &s, ReadHeaderTimeout: time.Minute}
+	if s.CertFile != "" {
+		return web.ListenAndServeTLS(s.CertFile, s.KeyFile)
+	}
 	return web.ListenAndServe()
 }
 
