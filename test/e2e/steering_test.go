@@ -69,6 +69,8 @@ func testSteering(t *testing.T, cfg platformConfig) {
 	p.sample.reads(t, p.client, reader("alone", "", claim(sampleName)))
 	p.deleteReaders()
 	scale("1")
+	// Otherwise, the controller could land on a node that is only an object.
+	p.run("kubectl", "--namespace", shoalNS, "rollout", "status", "deployment/shoal-controller", "--timeout=2m")
 
 	p.addGPUNodes(0, 20)
 	p.reportForHolders()
