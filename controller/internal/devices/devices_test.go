@@ -3,6 +3,7 @@ package devices
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,11 +20,8 @@ import (
 
 // inventoryOf returns an Inventory with objects of DRA, given as "KIND NAME: FIELDS". The cluster also has two classes and
 // these nodes: small has one GPU with 24 GiB, large has two with 80 GiB, and shared has one that claims can share.
-func inventoryOf(t *testing.T, objects ...string) *Inventory {
+func inventoryOf(t testing.TB, objects ...string) *Inventory {
 	t.Helper()
-	slice := func(node, devices string) string {
-		return fmt.Sprintf("ResourceSlice %[1]s: spec: {driver: gpu.test, nodeName: %[1]s, pool: {name: %[1]s, resourceSliceCount: 1}, devices: [%s]}", node, devices)
-	}
 	objects = append(objects,
 		`DeviceClass gpu: spec: {extendedResourceName: nvidia.com/gpu, selectors: [{cel: {expression: "'memory' in device.capacity['gpu.test']"}}]}`,
 		`DeviceClass share: spec: {selectors: [{cel: {expression: "'slots' in device.capacity['gpu.test']"}}]}`,
@@ -56,6 +54,10 @@ func inventoryOf(t *testing.T, objects ...string) *Inventory {
 	return cluster.Inventory()
 }
 
+func slice(node, devices string) string {
+	return fmt.Sprintf("ResourceSlice %[1]s: spec: {driver: gpu.test, nodeName: %[1]s, pool: {name: %[1]s, resourceSliceCount: 1}, devices: [%s]}", node, devices)
+}
+
 func claim(name, request string) string {
 	return "ResourceClaim " + name + ": spec: {devices: {requests: [{name: r, exactly: {allocationMode: ExactCount, count: 1, " + request + "}}]}}"
 }
@@ -73,7 +75,7 @@ func requesting(resources string) string {
 	return "spec: {containers: [{resources: {requests: {" + resources + "}}}]}"
 }
 
-func podOf(t *testing.T, uid, fields string) *corev1.Pod {
+func podOf(t testing.TB, uid, fields string) *corev1.Pod {
 	t.Helper()
 	var pod corev1.Pod
 	if err := yaml.UnmarshalStrict([]byte("{"+fields+"}"), &pod); err != nil {
@@ -172,14 +174,15 @@ func TestDevicePluginComesFirst(t *testing.T) {
 }
 
 func TestSlowNamespaceHoldsUpNoOther(t *testing.T) {
-	inventory := inventoryOf(t)
+	inventory := inventoryOf(t, allocated("a", "shared", ""))
 	inventory.spent["slow"] = namespaceBudget
 	for namespace, want := range map[string]bool{"slow": true, "team": false} {
 		pod := podOf(t, namespace, requesting("nvidia.com/gpu: 2"))
 		pod.Namespace = namespace
 		request, err := inventory.RequestOf(t.Context(), pod)
-		if err != nil || request.Fits(t.Context(), node("cpu")) || request.Fits(t.Context(), node("small")) != want {
-			t.Errorf("%s: want no node without devices, and the one with too few: %t; %v", namespace, want, err)
+		fits := func(name string) bool { return request.Fits(t.Context(), node(name)) }
+		if err != nil || fits("cpu") || fits("shared") || fits("small") != want {
+			t.Errorf("%s: want no node without a free device, and the one with too few: %t; %v", namespace, want, err)
 		}
 	}
 }
@@ -198,5 +201,32 @@ func TestClusterWithoutDRA(t *testing.T) {
 	}
 	if request, err := cluster.Inventory().RequestOf(t.Context(), podOf(t, "a", claiming("a"))); request != nil || err != nil {
 		t.Errorf("the Pod should fit anywhere: %v, %v", request, err)
+	}
+}
+
+// BenchmarkFullCluster measures one pass for 200 replicas that fit on none of 1,000 nodes with 8 GPUs each.
+func BenchmarkFullCluster(b *testing.B) {
+	var objects, gpus []string
+	var nodes []*corev1.Node
+	for i := range 8 {
+		gpus = append(gpus, fmt.Sprintf("{name: g%d, capacity: {memory: {value: 80Gi}}}", i))
+	}
+	for i := range 1000 {
+		name := fmt.Sprint("n", i)
+		nodes, objects = append(nodes, node(name)), append(objects, slice(name, strings.Join(gpus, ",")), allocated(name, name, ""))
+	}
+	pod := podOf(b, "a", requesting("nvidia.com/gpu: 8"))
+	cluster := inventoryOf(b, objects...).cluster
+	for b.Loop() {
+		b.StopTimer()
+		inventory := cluster.Inventory()
+		_, _ = inventory.RequestOf(b.Context(), pod) // the fake client reads much more slowly than a cache
+		b.StartTimer()
+		for range 200 {
+			request, _ := inventory.RequestOf(b.Context(), pod)
+			if slices.ContainsFunc(nodes, func(n *corev1.Node) bool { return request.Fits(b.Context(), n) }) {
+				b.Fatal("the namespace's time is used up")
+			}
+		}
 	}
 }

@@ -169,23 +169,30 @@ func (v *Inventory) FreeShares(ctx context.Context) (map[string]float64, error) 
 		return nil, err
 	}
 	shares := map[string]float64{}
-	for node, published := range v.byNode {
-		all, taken := map[string]float64{}, map[string]float64{} // by driver
-		for _, slice := range published {
-			s := &slice.Spec
-			for i := range s.Devices {
-				all[s.Driver]++
-				if v.taken.AllocatedDevices.Has(structured.MakeDeviceID(s.Driver, s.Pool.Name, s.Devices[i].Name)) {
-					taken[s.Driver]++
-				}
-			}
-		}
-		shares[node] = 1
-		for driver, count := range taken {
-			shares[node] = min(shares[node], 1-count/all[driver])
+	for node := range v.byNode {
+		if share, hasDevices := v.freeShare(node); hasDevices {
+			shares[node] = share
 		}
 	}
 	return shares, nil
+}
+
+func (v *Inventory) freeShare(node string) (_ float64, hasDevices bool) {
+	all, taken := map[string]float64{}, map[string]float64{} // by driver
+	for _, slice := range v.byNode[node] {
+		s := &slice.Spec
+		for i := range s.Devices {
+			all[s.Driver]++
+			if v.taken.AllocatedDevices.Has(structured.MakeDeviceID(s.Driver, s.Pool.Name, s.Devices[i].Name)) {
+				taken[s.Driver]++
+			}
+		}
+	}
+	least := 1.0
+	for driver, count := range taken {
+		least = min(least, 1-count/all[driver])
+	}
+	return least, len(all) > 0
 }
 
 // classes implements structured.DeviceClassLister.

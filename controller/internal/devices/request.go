@@ -164,8 +164,8 @@ func (r *Request) claimForResources(n *corev1.Node) *resourcev1.ResourceClaim {
 	return &resourcev1.ResourceClaim{Spec: resourcev1.ResourceClaimSpec{Devices: resourcev1.DeviceClaim{Requests: requests}}}
 }
 
-// allocate searches devices on a node. If the namespace's time is used up, every node with devices of its own is said
-// to fit, and there are no results.
+// allocate searches devices on a node. If the namespace's time is used up, every node with a free device of its own is
+// said to fit, and there are no results.
 func (r *Request) allocate(ctx context.Context, n *corev1.Node, claims []*resourcev1.ResourceClaim) (_ []resourcev1.AllocationResult, found bool) {
 	if len(claims) == 0 {
 		return nil, true
@@ -180,7 +180,8 @@ func (r *Request) allocate(ctx context.Context, n *corev1.Node, claims []*resour
 	results, err := v.search(ctx, n, claims)
 	v.spent[r.pod.Namespace] += time.Since(began)
 	if err != nil && ctx.Err() != nil {
-		return nil, len(v.byNode[n.Name]) > 0
+		free, hasDevices := v.freeShare(n.Name)
+		return nil, hasDevices && free > 0
 	}
 	// Other errors are about the claim or the node's slices, such as a wrong selector. The scheduler reports them.
 	v.lacking[this] = len(results) == 0
