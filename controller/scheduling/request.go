@@ -11,6 +11,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/log"
 
 	"github.com/shoal-project/shoal/controller/internal/devices"
 	"github.com/shoal-project/shoal/internal/draft"
@@ -138,9 +139,13 @@ func (c *Controller) duePods(ctx context.Context, need *downloadNeed, volumes *m
 		if !isUnscheduled(p) || len(p.Spec.SchedulingGates) > 0 || !volumes.knowsAll(p) || need.required[requiredLabel(p)] == nil {
 			continue
 		}
-		request, err := inventory.RequestOf(ctx, p)
-		if err != nil {
-			return nil, err
+		var request *devices.Request
+		var err error
+		if inventory != nil {
+			if request, err = inventory.RequestOf(ctx, p); err != nil { // most Pods can still get a node, and trials correct the rest
+				log.FromContext(ctx).Error(err, "nodes are chosen without their devices: let the controller list and watch resource.k8s.io")
+				inventory = nil
+			}
 		}
 		if request != nil && request.Incomplete {
 			continue

@@ -1,13 +1,19 @@
 package scheduling
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/api/resource"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/shoal-project/shoal/controller/internal/devices"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -90,5 +96,32 @@ func TestOlderPodTakesNoNodeThatDownloads(t *testing.T) {
 		if got := fmt.Sprint(r.byModel(nil)); got != "map[early:[a1] late:[a2]]" {
 			t.Errorf("with keepers on %v, the downloads are %s", need.kept, got)
 		}
+	}
+}
+
+// forbiddenLists is a cache that has lost its rights.
+type forbiddenLists struct {
+	client.Reader
+	tries int
+}
+
+func (f *forbiddenLists) List(context.Context, client.ObjectList, ...client.ListOption) error {
+	f.tries++
+	return errors.New("forbidden")
+}
+
+func TestPodsGetNodesWhileDevicesCannotBeRead(t *testing.T) {
+	kinds, cache := meta.NewDefaultRESTMapper(nil), &forbiddenLists{}
+	kinds.Add(resourcev1.SchemeGroupVersion.WithKind("ResourceSlice"), meta.RESTScopeRoot)
+	cluster, err := devices.NewCluster(cache, kinds)
+	if err != nil {
+		t.Fatal(err)
+	}
+	need := downloadNeed{required: map[string][]string{"m.default" + labelSuffix: {"m"}}}
+	volumes := &modelVolumes{claims: map[client.ObjectKey]string{{Namespace: "default", Name: "m"}: "m"}}
+	pods := []corev1.Pod{*waitingPod(t, "a", ""), *waitingPod(t, "b", "")}
+	due, err := (&Controller{devices: cluster}).duePods(t.Context(), &need, volumes, pods)
+	if len(due) != 2 || cache.tries != 1 || err != nil {
+		t.Errorf("%d Pods are served after %d tries, want 2 after 1: %v", len(due), cache.tries, err)
 	}
 }

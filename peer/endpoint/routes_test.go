@@ -212,8 +212,8 @@ func TestRouteInFoldersOfOthers(t *testing.T) {
 func TestPullsWithoutTokens(t *testing.T) {
 	for name, c := range map[string]struct {
 		realm string
-		// requests after the first HEAD: g = GET without a token on loopback, t = with one; G and T = the same at the
-		// route; h = HEAD on loopback; . = two minutes pass
+		// requests has a letter for each request after the first HEAD. h is a HEAD, g a GET without a token, and t a GET
+		// with one. Small letters go to loopback, and capitals to the route. At a dot, two minutes pass.
 		requests string
 		busy     bool
 		routed   bool
