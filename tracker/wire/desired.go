@@ -68,6 +68,9 @@ type DesiredModel struct {
 	// Login is how mirrors log in to the image's registry. nil means that they use their own configuration, or no
 	// credentials. The tracker sends it to mirrors only.
 	Login *Login `json:"login,omitempty"`
+	// Source is the hubcache.Hub.Repository from which the image was packed, or "" if that was no model hub. A mirror's
+	// shared endpoint takes that repository's files from the image.
+	Source string `json:"source,omitempty"`
 	// Images are container images that nodes fetch with the model. All nodes of the cluster may read them.
 	Images []string `json:"images,omitempty"`
 	// ImageLogins are like Login, for each of Images that has one.
