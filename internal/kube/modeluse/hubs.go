@@ -4,7 +4,19 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
+	"regexp"
 	"strings"
+)
+
+// These variables tell a sidecar about the shared endpoint. They are no flags, because the sidecar's program comes from
+// the node, which may have an earlier release than the controller and would refuse an unknown flag.
+const (
+	// SharedVariable has the address of the shared endpoint.
+	SharedVariable = "SHOAL_SHARED"
+	// SharedSourceVariable has the source which that endpoint reads for the sidecar's hub.
+	SharedSourceVariable = "SHOAL_SHARED_SOURCE"
+	// SharedPlainTokensVariable is "true" if that endpoint accepts tokens without TLS.
+	SharedPlainTokensVariable = "SHOAL_SHARED_PLAIN_TOKENS"
 )
 
 // sourceOf returns the address at which Shoal reads a model of a hub.
@@ -35,6 +47,16 @@ func (a Admission) checkHubs(p *program) error {
 		}
 	}
 	return nil
+}
+
+// sharedService matches the long names of the chart's Service. Its groups are the address with the short name.
+var sharedService = regexp.MustCompile(`^(https?://shoal-endpoint\.[a-z0-9-]+)\.svc(?:\.cluster\.local\.?)?(:\d+)?$`)
+
+// IsSharedEndpoint reports whether an address names the shared endpoint, also in another spelling of its Service.
+// shared is "" if there is none.
+func IsSharedEndpoint(address, shared string) bool {
+	short := func(address string) string { return sharedService.ReplaceAllString(withoutLogin(address), "$1$2") }
+	return shared != "" && SameHub(short(address), short(shared))
 }
 
 // SameHub reports whether two addresses differ only in their spelling, their scheme or their login.
