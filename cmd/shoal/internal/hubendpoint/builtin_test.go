@@ -104,7 +104,7 @@ func TestListsAreStreamed(t *testing.T) {
 	} {
 		e, _, _ := startFor(t, hub, http.NotFound)
 		for i := range 20_000 {
-			e.models[0].entries = append(e.models[0].entries, hubcache.File{Path: fmt.Sprintf("z/%05d", i)})
+			e.models[0].Entries = append(e.models[0].Entries, hubcache.File{Path: fmt.Sprintf("z/%05d", i)})
 		}
 		for _, target := range targets {
 			r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, target, nil)

@@ -95,6 +95,12 @@ func (o options) config(models []string, getenv func(string) string) Config {
 		}
 	}
 	cfg.Upstream = modeluse.CleanEndpoint(strings.TrimSpace(cmp.Or(own, site)))
+	switch shared, source := getenv(modeluse.SharedVariable), getenv(modeluse.SharedSourceVariable); {
+	case modeluse.IsSharedEndpoint(own, shared):
+		own = source
+	case shared != "" && modeluse.SameHub(cfg.Upstream, source):
+		cfg.Shared, cfg.PlainTokens = shared, getenv(modeluse.SharedPlainTokensVariable) == "true"
+	}
 	for _, word := range models {
 		name, source, _ := strings.Cut(word, "=")
 		if cfg.Models = append(cfg.Models, name); own != "" && !modeluse.SameHub(own, source) {

@@ -2,7 +2,8 @@
 // shoal hub-endpoint runs it in a sidecar.
 //
 // A listed model has only the commit and the files that the Pod has mounted, whatever its branch has
-// become. All other requests go to one upstream. No answer is stored, and no header or query is logged.
+// become. Reads of other models go to the shared endpoint if there is one, and all other requests to one upstream.
+// No answer is stored, and no header or query is logged.
 package hubendpoint
 
 import (
@@ -14,10 +15,13 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/hubapi"
 	"github.com/shoal-project/shoal/internal/hubcache"
 )
 
@@ -32,6 +36,10 @@ type Config struct {
 	Upstream string
 	// OfOtherHub has the source of each model that is not from Upstream, whose model of that name may be another one.
 	OfOtherHub map[string]string
+	// Shared is the address of a shared endpoint that reads Upstream, or "".
+	Shared string
+	// PlainTokens means that Shared accepts tokens without TLS.
+	PlainTokens bool
 	// Authorities are trusted for the upstream. nil means those of the system.
 	Authorities *x509.CertPool
 	// Log is required.
@@ -42,17 +50,24 @@ type Config struct {
 type Endpoint struct {
 	hub     hubcache.Hub
 	models  []*model
-	forward *forwarder
+	forward *hubapi.Forwarder
+	shared  *shared
 	log     *slog.Logger
 }
 
 // New lists the files of the models.
 func New(cfg Config) (*Endpoint, error) {
-	forward, err := newForwarder(cfg)
+	forward, err := hubapi.NewForwarder(hubapi.ForwarderConfig{
+		Upstream: cfg.Upstream, Authorities: cfg.Authorities, Log: cfg.Log, NetworkAdvice: "check the Pod's proxy and NetworkPolicies",
+		TrustAdvice: "mount its authority from a volume, and name the file in the container's SSL_CERT_FILE",
+	})
 	if err != nil {
 		return nil, err
 	}
 	e := &Endpoint{hub: cfg.Hub, forward: forward, log: cfg.Log}
+	if e.shared, err = newShared(cfg); err != nil {
+		return nil, err
+	}
 	for _, name := range cfg.Models {
 		if !hubcache.ValidName(name) {
 			return nil, fmt.Errorf("%.200q is no name of a model: write OWNER/NAME", name)
@@ -65,7 +80,7 @@ func New(cfg Config) (*Endpoint, error) {
 			cfg.Log.Warn("a model is refused, because the container names another hub", "model", name, "source", m.otherHub)
 		}
 		e.models = append(e.models, m)
-		cfg.Log.Info("a model is answered from its mount", "model", name, "commit", m.commit)
+		cfg.Log.Info("a model is answered from its mount", "model", name, "commit", m.Commit)
 		if m.lacksChecksums() {
 			cfg.Log.Warn("the node has not told the checksums of the files, so clients cannot verify them: upgrade its peer", "model", name)
 		}
@@ -79,7 +94,7 @@ func Address(port uint16) string { return fmt.Sprint("127.0.0.1:", port) }
 // Serve answers requests until ctx ends. The kubelet ends a sidecar after its users, so it does not
 // wait for requests. It sets no time limit on bodies, because clients upload models through it.
 func (e *Endpoint) Serve(ctx context.Context, l net.Listener) error {
-	if e.forward.upstream.Host == l.Addr().String() {
+	if e.forward.Upstream().Host == l.Addr().String() {
 		return errors.New("the upstream is this endpoint itself: remove HF_ENDPOINT or MODELSCOPE_ENDPOINT from the container")
 	}
 	server := &http.Server{
@@ -87,91 +102,64 @@ func (e *Endpoint) Serve(ctx context.Context, l net.Listener) error {
 		ErrorLog: slog.NewLogLogger(e.log.Handler(), slog.LevelDebug),
 	}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })() // Serve reports what matters
-	defer e.forward.transport.CloseIdleConnections()
+	defer e.forward.Close()
 	if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil
 }
 
-// request is a request about a listed model.
-type request struct {
-	*http.Request
-	*model
-
-	// verb is the word after the model's name. revision and file follow it, and may be "".
-	verb, revision, file string
-}
-
 // ServeHTTP implements http.Handler.
 func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	route := e.routeHuggingFace
-	if e.hub == hubcache.ModelScope {
-		route = e.routeModelScope
-	}
-	switch q, answer := route(r); {
-	case answer == nil:
+	route := hubapi.Parse(r)
+	if route.Hub != e.hub || route.Kind < hubapi.Info {
 		e.forward.ServeHTTP(w, r)
-	case q.otherHub != "": // after most other errors, clients would load the model from their cache
-		refuse(w, "RevisionNotFound", fmt.Sprintf("this Pod has %s from %s, but its image or envFrom names the hub %s: "+
-			"add endpoint=%[3]s to its annotation shoal.dev/use", q.name, q.otherHub, e.forward.upstream))
-	case !q.has(q.revision):
-		refuse(w, "RevisionNotFound", fmt.Sprintf("this Pod has only the commit %s of %s, and not %.100q: "+
-			"name that revision in its annotation shoal.dev/use", cmp.Or(q.commit, q.refs[0]), q.name, q.revision))
-	default:
-		answer(w, q)
+		return
 	}
-}
-
-// parse reads NAME/VERB/REVISION/FILE. The model of the result is nil unless it is listed.
-func (e *Endpoint) parse(r *http.Request, escaped string) request {
-	for _, m := range e.models {
-		// The hub ignores the case of names.
-		name, rest := escaped[:min(len(m.name), len(escaped))], escaped[min(len(m.name), len(escaped)):]
-		endsThere := rest == "" || rest[0] == '/'
-		if !strings.EqualFold(name, m.name) || !endsThere {
-			continue
-		}
-		var parts [3]string
-		copy(parts[:], strings.SplitN(strings.TrimPrefix(rest, "/"), "/", len(parts)))
-		revision, _ := url.PathUnescape(parts[1]) // the server has checked the path
-		file, _ := url.PathUnescape(parts[2])
-		return request{r, m, parts[0], revision, strings.Trim(file, "/")}
-	}
-	return request{Request: r}
-}
-
-// answer writes the response to a request. It is nil for one that the upstream answers, such as a write.
-type answer func(http.ResponseWriter, request)
-
-func (q request) reads() bool { return q.Method == http.MethodGet || q.Method == http.MethodHead }
-
-func (e *Endpoint) routeHuggingFace(r *http.Request) (request, answer) {
-	at, isAPI := strings.CutPrefix(r.URL.EscapedPath(), "/api/models/")
-	q := e.parse(r, strings.TrimPrefix(at, "/"))
-	return q, e.answerFor(q, isAPI)
-}
-
-func (e *Endpoint) answerFor(q request, isAPI bool) answer {
+	i := slices.IndexFunc(e.models, func(m *model) bool { return strings.EqualFold(m.Name, route.Name) }) // as the hub does
 	switch {
-	case q.model == nil:
-		return nil
-	case isAPI && q.verb == "paths-info" && q.Method == http.MethodPost:
-		return answerPaths
-	case !q.reads():
-		return nil
-	case !isAPI && q.verb == "resolve":
-		return e.answerFile
-	case !isAPI:
-		return nil
-	case q.verb == "" || q.verb == "revision":
-		return answerInfo
-	case q.verb == "tree":
-		return answerTree
-	case q.verb == "refs":
-		return answerRefs
-	case q.verb == "auth-check" && q.revision == "": // not auth-check/write
-		return func(http.ResponseWriter, request) {}
+	case i >= 0 && route.Kind != hubapi.XetToken:
+		e.answer(w, r, route, e.models[i])
+	case !e.shared.try(w, r):
+		e.forward.ServeHTTP(w, r)
 	}
-	return nil
+}
+
+// answer answers a request about a listed model.
+func (e *Endpoint) answer(w http.ResponseWriter, r *http.Request, route hubapi.Route, m *model) {
+	switch {
+	case m.otherHub != "": // after most other errors, clients would load the model from their cache
+		hubapi.WriteNotFound(w, "RevisionNotFound", fmt.Sprintf("this Pod has %s from %s, but its image or envFrom names the hub %s: "+
+			"add endpoint=%[3]s to its annotation shoal.dev/use", m.Name, m.otherHub, e.forward.Upstream()))
+	case !m.has(route.Revision):
+		hubapi.WriteNotFound(w, "RevisionNotFound", fmt.Sprintf("this Pod has only the commit %s of %s, and not %.100q: "+
+			"name that revision in its annotation shoal.dev/use", cmp.Or(m.Commit, m.Refs[0]), m.Name, route.Revision))
+	case route.Kind == hubapi.File:
+		e.answerFile(w, r, m, route.Path)
+	default:
+		m.Answer(w, r, route)
+	}
+}
+
+// largeFile is the size from which a download is worth a warning.
+const largeFile = 16 << 20
+
+func (e *Endpoint) answerFile(w http.ResponseWriter, r *http.Request, m *model, path string) {
+	entry, found := m.Find(path)
+	if !found || entry.IsDir {
+		m.refuseEntry(w, path)
+		return
+	}
+	f, err := os.Open(filepath.Join(m.folder, filepath.FromSlash(entry.Path)))
+	if err != nil {
+		hubapi.WriteError(w, http.StatusInternalServerError, err.Error())
+		return
+	}
+	defer f.Close()
+	if r.Method == http.MethodGet && entry.Size >= largeFile && r.Header.Get("Range") == "" {
+		e.log.Warn("a client copies a mounted file: remove its cache_dir or local_dir, and spell the model as in the annotation",
+			"model", m.Name, "file", entry.Path, "bytes", entry.Size)
+	}
+	m.DescribeFile(w.Header(), path)
+	http.ServeContent(w, r, "", time.Time{}, f)
 }

@@ -77,7 +77,7 @@ func startFor(t testing.TB, hub hubcache.Hub, handler http.HandlerFunc) (*Endpoi
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(e.forward.transport.CloseIdleConnections)
+	t.Cleanup(e.forward.Close)
 	return e, upstream, log
 }
 
@@ -228,7 +228,7 @@ func TestProxyAndClockAreNamed(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer e.forward.transport.CloseIdleConnections()
+			defer e.forward.Close()
 			check(t, e, map[string][]string{"GET /a": {tc.want, "!hunter2", "!expired"}})
 		})
 	}

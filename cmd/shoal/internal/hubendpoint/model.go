@@ -1,41 +1,33 @@
 package hubendpoint
 
 import (
-	"cmp"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"iter"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/shoal-project/shoal/internal/hubapi"
 	"github.com/shoal-project/shoal/internal/hubcache"
 )
 
 // model is a mounted model. Its mount does not change while the Pod runs.
 type model struct {
-	// commit is "" if ModelScope has not told it.
-	name, commit string
+	hubapi.Model
 	// otherHub is its source if that is not the upstream, or else "".
 	otherHub string
-	// refs are the branches, tags and short commits that show it.
-	refs []string
-	// folder has the files, and entries lists them in the order of their paths.
-	folder  string
-	entries []hubcache.File
-	// listing has their checksums.
-	listing hubcache.Listing
-	// card has the fields of the model card by which libraries choose how to load it.
-	card map[string]string
+	// folder has the files.
+	folder string
 }
 
 func readModel(hub hubcache.Hub, cache, name string) (*model, error) {
-	m, top := &model{name: name}, filepath.Join(cache, hub.Folders(name)[0])
+	m, top := new(model), filepath.Join(cache, hub.Folders(name)[0])
+	m.Name, m.RefuseEntry = name, m.refuseEntry
 	findCommit := m.readRefs
 	if hub == hubcache.ModelScope {
 		findCommit = m.readSnapshots
@@ -44,17 +36,19 @@ func readModel(hub hubcache.Hub, cache, name string) (*model, error) {
 	if err != nil {
 		return nil, err
 	}
-	if m.entries, err = list(m.folder); err != nil {
+	if m.Entries, err = list(m.folder); err != nil {
 		return nil, err
 	}
-	m.card = readCard(m.folder)
-	text, err := os.ReadFile(filepath.Join(cache, hub.Listing(name, m.commit)))
+	m.Card = readCard(m.folder)
+	text, err := os.ReadFile(filepath.Join(cache, hub.Listing(name, m.Commit)))
 	if errors.Is(err, fs.ErrNotExist) { // an earlier peer writes none for ModelScope
 		return m, nil
 	}
-	if err == nil {
-		m.listing, err = hubcache.ParseListing(text)
+	if err != nil {
+		return nil, err
 	}
+	listing, err := hubcache.ParseListing(text)
+	m.Files = listing.Files
 	return m, err
 }
 
@@ -67,11 +61,11 @@ func (m *model) readRefs(top string) error {
 	if !hubcache.IsCommit(string(commit)) {
 		return errors.New("refs/main has no commit")
 	}
-	m.commit, m.folder = string(commit), filepath.Join(top, "snapshots", string(commit))
+	m.Commit, m.folder = string(commit), filepath.Join(top, "snapshots", string(commit))
 	refs, err := list(filepath.Join(top, "refs"))
 	for _, ref := range refs {
 		if !ref.IsDir {
-			m.refs = append(m.refs, ref.Path)
+			m.Refs = append(m.Refs, ref.Path)
 		}
 	}
 	return err
@@ -81,7 +75,7 @@ func (m *model) readRefs(top string) error {
 func (m *model) readSnapshots(top string) error {
 	const branch = "master"
 	snapshots := filepath.Join(top, "snapshots")
-	m.folder, m.refs = filepath.Join(snapshots, branch), []string{branch}
+	m.folder, m.Refs = filepath.Join(snapshots, branch), []string{branch}
 	return fs.WalkDir(os.DirFS(snapshots), ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -89,9 +83,9 @@ func (m *model) readSnapshots(top string) error {
 		case name == branch:
 			return fs.SkipDir
 		case hubcache.IsCommit(name):
-			m.commit = name
+			m.Commit = name
 		case !entry.IsDir():
-			m.refs = append(m.refs, name)
+			m.Refs = append(m.Refs, name)
 		}
 		return nil
 	})
@@ -144,46 +138,16 @@ func readCard(folder string) map[string]string {
 // has reports whether a revision names the mounted commit. "" is the default branch.
 func (m *model) has(revision string) bool {
 	const shortestCommit = 7
-	isCommit := len(revision) >= shortestCommit && strings.HasPrefix(m.commit, revision)
-	return isCommit || revision == "" || revision == "HEAD" || slices.Contains(m.refs, revision)
-}
-
-// search returns the index of the first entry whose path is not before name.
-func (m *model) search(name string) (i int, found bool) {
-	return slices.BinarySearchFunc(m.entries, name, func(f hubcache.File, name string) int {
-		return strings.Compare(f.Path, name)
-	})
-}
-
-func (m *model) find(name string) (entry hubcache.File, found bool) {
-	i, found := m.search(name)
-	if !found {
-		return hubcache.File{}, false
-	}
-	return m.entries[i], true
-}
-
-// below yields the entries in a folder, which is "" for the top.
-func (m *model) below(folder string, recursive bool) iter.Seq[hubcache.File] {
-	prefix := strings.TrimPrefix(folder+"/", "/")
-	return func(yield func(hubcache.File) bool) {
-		first, _ := m.search(prefix)
-		for _, f := range m.entries[first:] {
-			rest, isBelow := strings.CutPrefix(f.Path, prefix)
-			isWanted := recursive || !strings.Contains(rest, "/")
-			if !isBelow || isWanted && !yield(f) {
-				return
-			}
-		}
-	}
+	isCommit := len(revision) >= shortestCommit && strings.HasPrefix(m.Commit, revision)
+	return isCommit || revision == "" || revision == "HEAD" || slices.Contains(m.Refs, revision)
 }
 
 func (m *model) lacksChecksums() bool {
-	return slices.ContainsFunc(m.entries, func(f hubcache.File) bool { return !f.IsDir && m.listing.Files[f.Path].BlobID == "" })
+	return slices.ContainsFunc(m.Entries, func(f hubcache.File) bool { return !f.IsDir && m.Files[f.Path].BlobID == "" })
 }
 
-// id returns git's hash of an entry. It is made up for a folder, and if the node has not told it. Clients then only
-// compare it, and name files after it. They would take 64 digits for the sha256 of the content.
-func (m *model) id(name string) string {
-	return cmp.Or(m.listing.Files[name].BlobID, fmt.Sprintf("%.20x", sha256.Sum256([]byte(m.commit+"/"+name))))
+// refuseEntry names no commit. With one, the client would try to note the absence in the read-only cache.
+func (m *model) refuseEntry(w http.ResponseWriter, path string) {
+	hubapi.WriteNotFound(w, "EntryNotFound", fmt.Sprintf("%s has no %.200q in this Pod. If the repository has it, "+
+		"the annotation shoal.dev/use has left it out: see the Pod's Events", m.Name, path))
 }

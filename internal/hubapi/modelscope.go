@@ -1,7 +1,6 @@
-package hubendpoint
+package hubapi
 
 import (
-	"cmp"
 	"net/http"
 	"path"
 	"strconv"
@@ -11,26 +10,6 @@ import (
 )
 
 // These answers have the fields that ModelScope's client reads (modelscope_hub: _legacy_api.py, _openapi.py, api.py).
-
-// routeModelScope knows these requests, of which the first is also below /openapi:
-//
-//	/api/v1/models/NAME
-//	/api/v1/models/NAME/revisions
-//	/api/v1/models/NAME/repo/files?Revision=&Root=&Recursive=
-//	/api/v1/models/NAME/repo?Revision=&FilePath=
-func (e *Endpoint) routeModelScope(r *http.Request) (request, answer) {
-	at, isAPI := strings.CutPrefix(r.URL.EscapedPath(), "/api/v1/models/")
-	if !isAPI {
-		at, isAPI = strings.CutPrefix(at, "/openapi/v1/models/")
-	}
-	q := e.parse(r, at)
-	if !isAPI || q.model == nil || !q.reads() {
-		return q, nil
-	}
-	route, query := path.Join(q.verb, q.revision, q.file), r.URL.Query()
-	q.revision, q.file = query.Get("Revision"), strings.Trim(cmp.Or(query.Get("FilePath"), query.Get("Root")), "/")
-	return q, map[string]answer{"": answerOwner, "revisions": answerRevisions, "repo/files": answerFiles, "repo": e.answerFile}[route]
-}
 
 func writeData[T any](w http.ResponseWriter, data T) {
 	writeJSON(w, http.StatusOK, struct {
@@ -42,7 +21,7 @@ func writeData[T any](w http.ResponseWriter, data T) {
 
 // answerOwner describes a model. The client decides by its owner whether it may run the model's code.
 func answerOwner(w http.ResponseWriter, q request) {
-	owner, name, _ := strings.Cut(q.name, "/")
+	owner, name, _ := strings.Cut(q.Model.Name, "/")
 	writeData(w, map[string]string{"Owner": owner, "Path": owner, "Name": name})
 }
 
@@ -53,17 +32,13 @@ func answerRevisions(w http.ResponseWriter, q request) {
 		CreatedAt int64
 	}
 	all := map[string][]revision{"Branches": {}, "Tags": {}}
-	for _, name := range q.refs {
+	for _, name := range q.Refs {
 		all["Branches"] = append(all["Branches"], revision{Revision: name})
 	}
 	writeData(w, map[string]map[string][]revision{"RevisionMap": all})
 }
 
 func answerFiles(w http.ResponseWriter, q request) {
-	if folder, _ := q.find(q.file); q.file != "" && !folder.IsDir {
-		refuseEntry(w, q)
-		return
-	}
 	type entry struct {
 		Name, Path, Type, Revision, Sha256 string
 		Size                               int64
@@ -77,10 +52,10 @@ func answerFiles(w http.ResponseWriter, q request) {
 		if f.IsDir {
 			kind = "tree"
 		}
-		return entry{path.Base(f.Path), f.Path, kind, q.commit, q.listing.Files[f.Path].SHA256, f.Size}
+		return entry{path.Base(f.Path), f.Path, kind, q.Commit, q.Files[f.Path].SHA256, f.Size}
 	}
 	writeData(w, struct {
 		Files           streamed[entry]
 		LatestCommitter committer
-	}{streamed[entry]{q.below(q.file, recursive), describe}, committer{q.commit}})
+	}{streamed[entry]{q.below(q.Path, recursive), describe}, committer{q.Commit}})
 }
