@@ -110,6 +110,14 @@ func IsDenied(err error) bool {
 	return ok && slices.Contains([]int{http.StatusUnauthorized, http.StatusForbidden, http.StatusNotFound}, f.refused.status)
 }
 
+// IsRefusal reports whether a hub has answered, and would give the same answer again. hidesModel means that the answer
+// may be about the whole model, and not only about a revision.
+func IsRefusal(err error) (isRefusal, hidesModel bool) {
+	f, ok := errors.AsType[*failure](err)
+	isRefusal = ok && f.refused.status != 0 && !f.temporary
+	return isRefusal, isRefusal && !f.refused.lacksRevision
+}
+
 // mayLackRoute reports whether a request may have failed only because the server does not know its kind.
 // Some servers then fail with status 500.
 func mayLackRoute(err error) bool {

@@ -59,6 +59,8 @@ func listHuggingFace(ctx context.Context, s *Source, l *listing) (commit string,
 			return "", infoErr
 		}
 		info.SHA = s.cfg.Revision
+	} else if info.SHA == l.known {
+		return info.SHA, nil
 	}
 	isOriginal := s.cfg.Endpoint == huggingFaceEndpoint
 	t := treeListing{listing: l, isEmpty: map[string]bool{}, evidence: evidence{marksLarge: isOriginal, usesGit: isOriginal}}
@@ -75,6 +77,10 @@ func listHuggingFace(ctx context.Context, s *Source, l *listing) (commit string,
 	}
 	if err != nil {
 		return "", err
+	}
+	if t.isMasked && l.isWhole { // each file would be asked for, and refused
+		gated := &refusal{host: s.root.Host, status: http.StatusForbidden, code: "GatedRepo"}
+		return "", s.errorsOf(http.MethodGet, s.root).Explain("", 1, gated)
 	}
 	return info.SHA, s.identifyFiles(ctx, l, info.SHA, t.evidence)
 }
@@ -138,11 +144,14 @@ func (e treeEntry) file() file {
 		f.size, sum = e.LFS.Size, cleanID(e.LFS.OID)
 	}
 	f.hasSize = f.size > 0
-	switch xet := cleanID(e.XetHash); {
+	if xet := cleanID(e.XetHash); isHex(xet, sha256Digits) {
+		f.xetHash = xet
+	}
+	switch {
 	case isHex(sum, sha256Digits):
 		f.checksum = "sha256:" + sum
-	case isHex(xet, sha256Digits): // "Xet V2" has no sha256 (huggingface_hub, _commit_api.py)
-		f.checksum = "xet:" + xet
+	case f.xetHash != "": // "Xet V2" has no sha256 (huggingface_hub, _commit_api.py)
+		f.checksum = "xet:" + f.xetHash
 	case e.XetHash != "":
 		f.oid = "" // it is the hash of a pointer whose format is not published
 	case f.inGit && f.size == 0 && isEmptyBlob(f.oid):
@@ -157,6 +166,8 @@ type treeListing struct {
 	evidence
 	// isEmpty says for each folder at the top whether the tree lacks entries in it.
 	isEmpty map[string]bool
+	// isMasked means that the hub hides the hashes, because the model is gated.
+	isMasked bool
 }
 
 func (t *treeListing) addPages(ctx context.Context, commit string) error {
@@ -192,6 +203,7 @@ func (t *treeListing) addTreeEntry(e treeEntry) error {
 		t.offerSample(f)
 		t.marksLarge = t.marksLarge || !f.inGit
 		t.usesGit = t.usesGit || provesGit(f)
+		t.isMasked = t.isMasked || e.LFS != nil && strings.HasPrefix(e.LFS.OID, "*")
 	}
 	return t.addEntry(f, isFile)
 }

@@ -1,5 +1,5 @@
 // Package modelhub is the source for models on Hugging Face and ModelScope, and on mirrors of them.
-// The commands and the packing Job call it.
+// The commands, the packing Job and a mirror's shared endpoint call it.
 //
 // It guarantees the following:
 //
@@ -94,6 +94,7 @@ type file struct {
 	inGit    bool   // whether the hub has the file outside its storage
 	// oid and etag are the IDs of a server with Hugging Face's API, whatever they mean there.
 	oid, etag string
+	xetHash   string
 	hasSize   bool // whether such a server has listed the size
 	*location
 }
@@ -232,6 +233,9 @@ type listing struct {
 	names       []string        // in the hub's order
 	files       map[string]file // by name
 	all, inPart int             // count the files, also those that are left out
+	// isWhole keeps every file, for a Snapshot. The files of the commit known need not be listed.
+	isWhole bool
+	known   string
 }
 
 // addPage counts a page before it is requested.
@@ -250,7 +254,12 @@ func (l *listing) addEntry(f file, isFile bool) error {
 	if !isFile {
 		return nil
 	}
-	l.all++
+	if l.all++; l.isWhole {
+		if l.all > maxSnapshot {
+			return fmt.Errorf("%s has more than %d files", l.source, maxSnapshot)
+		}
+		return l.keep(f.path, f)
+	}
 	name, ok := l.source.pathOf(f)
 	if !ok {
 		return nil
@@ -261,6 +270,10 @@ func (l *listing) addEntry(f file, isFile bool) error {
 	if err := model.CheckPath(name); err != nil {
 		return fmt.Errorf("%s: %w: leave the file out by exclude", l.source, err)
 	}
+	return l.keep(name, f)
+}
+
+func (l *listing) keep(name string, f file) error {
 	if _, twice := l.files[name]; twice || f.size < 0 {
 		return fmt.Errorf("%s: the list of files has %q twice, or with a negative size: check the endpoint", l.source, name)
 	}
