@@ -30,12 +30,13 @@
 //
 // This package connects the parts, answers HTTP requests, and follows the tracker. The parts are below internal:
 //
-//	access        who may read what
-//	cachedisk     whether the disk fails
-//	fill          blobs: their transfer, their eviction, and windows
-//	manifests     manifests, tags, and what upstream has let an account read
-//	registries    clients for upstreams, accounts, and errors
-//	writebehind   small files, for whose fsync no request waits
+//	access          who may read what
+//	cachedisk       whether the disk fails
+//	fill            blobs: their transfer, their eviction, and windows
+//	manifests       manifests, tags, and what upstream has let an account read
+//	registries      clients for upstreams, accounts, and errors
+//	sharedendpoint  the same cache for the clients of Hugging Face and ModelScope
+//	writebehind     small files, for whose fsync no request waits
 //
 // Mirror.Blob and Mirror.Manifest are independent of the HTTP server. Mirror.Handler serves them as the read side of
 // the OCI distribution API. The command `shoal mirror` runs New, Run and Handler.

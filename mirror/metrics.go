@@ -13,6 +13,7 @@ import (
 type metrics struct {
 	fill.Metrics
 	manifestRequests *prometheus.CounterVec // by result
+	sharedRequests   *prometheus.CounterVec // by result
 	staleTags        prometheus.Counter
 	pinned           prometheus.Gauge
 	diskFailing      prometheus.Gauge
@@ -38,6 +39,7 @@ func newMetrics() *metrics {
 			Filling:       prometheus.NewGauge(prometheus.GaugeOpts{Name: name("fills_running"), Help: "Downloads of blobs from upstream that are running."}),
 		},
 		manifestRequests: counters("upstream_manifest_requests_total", "Requests for manifests to upstream registries, by result (ok, refused, down).", "result"),
+		sharedRequests:   counters("shared_endpoint_requests_total", "Requests to the shared endpoint, by result (answered, outage, forwarded, refused, damaged).", "result"),
 		staleTags:        counter("stale_tags_total", "Tags that were answered with the last known digest because upstream was down."),
 		pinned:           prometheus.NewGauge(prometheus.GaugeOpts{Name: name("pinned_blobs"), Help: "Blobs that desired models need, on disk or not yet."}),
 		diskFailing:      prometheus.NewGauge(prometheus.GaugeOpts{Name: name("disk_failing"), Help: "1 while the mirror stores nothing because of errors of its disk, else 0."}),
@@ -47,7 +49,7 @@ func newMetrics() *metrics {
 func (m *metrics) register(r prometheus.Registerer) error {
 	for _, c := range append(m.aliases(),
 		m.UpstreamBytes, m.manifestRequests, m.SentBytes, m.Requests, m.Fills, m.FillsEnded, m.Filling, m.staleTags, m.pinned,
-		m.PassedBytes, m.EvictedBytes, m.diskFailing, m.spared(),
+		m.PassedBytes, m.EvictedBytes, m.diskFailing, m.sharedRequests, m.spared(),
 	) {
 		if err := r.Register(c); err != nil {
 			return err

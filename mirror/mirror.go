@@ -27,12 +27,13 @@ import (
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
 	"github.com/shoal-project/shoal/mirror/internal/runner"
+	"github.com/shoal-project/shoal/mirror/internal/sharedendpoint"
 	"github.com/shoal-project/shoal/mirror/internal/writebehind"
 	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// Config configures a Mirror. Dir is required, and so is one of Upstreams and Tracker.
+// Config configures a Mirror. Dir is required, and so is one of Upstreams, Tracker and SharedEndpoint.
 type Config struct {
 	// Dir is the folder for blobs, manifests and tags. Only one process can use it at a time.
 	Dir string
@@ -85,6 +86,8 @@ type Config struct {
 	// DraftMemory is how many bytes of drafts may be in memory. Models share it. A file takes up to 1 GiB, and needs half
 	// of that. If other models leave too little, the file is stored.
 	DraftMemory int64
+	// SharedEndpoint turns SharedHandler on. It may be nil.
+	SharedEndpoint *SharedEndpoint
 	// Identify returns who sent a request (certs.From). If it is nil, the mirror serves everyone, which is meant for
 	// trying Shoal out.
 	Identify func(*http.Request) (certs.Identity, bool)
@@ -139,6 +142,7 @@ type Mirror struct {
 	manifests     *manifests.Cache
 	blobs         *fill.Cache
 	access        *access.Checker
+	shared        *sharedendpoint.Endpoint // may be nil
 	// The desired set has its own writer, so that a withdrawn permission never queues behind manifests.
 	desiredWriter, manifestWriter *writebehind.Files
 
@@ -150,7 +154,7 @@ type Mirror struct {
 // may be store.ErrLocked. A disk that fails is no error: the mirror works without it, and reports that.
 func New(cfg Config) (*Mirror, error) {
 	cfg = cfg.withDefaults()
-	if len(cfg.Upstreams) == 0 && cfg.Tracker == nil {
+	if len(cfg.Upstreams) == 0 && cfg.Tracker == nil && cfg.SharedEndpoint == nil {
 		return nil, errors.New("mirror: no upstream registry is configured, and no tracker that names some")
 	}
 	if cfg.Dir == "" {
@@ -184,6 +188,9 @@ func New(cfg Config) (*Mirror, error) {
 		return nil, fmt.Errorf("mirror: %w", err)
 	}
 	m.connectParts()
+	if err := m.openSharedEndpoint(); err != nil {
+		return nil, errors.Join(fmt.Errorf("shared endpoint: %w", err), m.store.Close())
+	}
 	if err := errors.Join(m.upstreams.Load(), m.access.Load()); err != nil {
 		m.log.Warn("cannot restore the saved desired set; the tracker will send it again", slog.Any("error", err))
 	}
@@ -222,7 +229,7 @@ func (m *Mirror) openFolders() error {
 	}
 	forManifests, forBlobs := manifestQuota(m.cfg.Quota), m.cfg.Quota
 	if forBlobs > 0 {
-		forBlobs -= forManifests
+		forBlobs -= forManifests + m.cfg.notesQuota()
 	}
 	// makeFolders meets an error again.
 	m.manifestStore, _ = manifests.OpenStore(filepath.Join(m.cfg.Dir, "manifests"), forManifests, m.manifestWriter)
@@ -284,6 +291,9 @@ func (m *Mirror) Close() error {
 	m.blobs.CloseIdle()
 	m.blobs.FlushDrafts()
 	m.upstreams.Close()
+	if m.shared != nil {
+		m.shared.Close()
+	}
 	m.desiredWriter.Wait()
 	m.manifestWriter.Wait()
 	return m.store.Close()

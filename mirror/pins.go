@@ -90,17 +90,21 @@ type imageBlobs struct {
 	at    time.Time // zero if it was not read yet
 	// found answers the model's Lookup. It is "" unless the registry itself has just answered.
 	found digest.Digest
+	// table is the file table, or "", and repo is where it is read.
+	table digest.Digest
+	repo  Repository
 }
 
 // desiredImage has the fields of a model on which its imageBlobs depend.
 type desiredImage struct {
 	owner, reference string
 	digest, lookup   string
+	source           string
 	login            wire.Login
 }
 
 func desiredImageOf(m wire.DesiredModel) desiredImage {
-	image := desiredImage{owner: pinOwner(m), reference: m.Reference, digest: m.Digest, lookup: m.Lookup}
+	image := desiredImage{owner: pinOwner(m), reference: m.Reference, digest: m.Digest, lookup: m.Lookup, source: m.Source}
 	if m.Login != nil {
 		image.login = *m.Login
 	}
@@ -135,8 +139,10 @@ func (m *Mirror) readImages(ctx context.Context, models []wire.DesiredModel) []i
 	group.SetLimit(readAtOnce)
 	for _, i := range order[:min(count, len(order))] {
 		group.Go(func() error {
-			out[i].blobs, out[i].found, out[i].err = m.blobsOf(ctx, models[i])
-			out[i].at = time.Now()
+			var read imageBlobs
+			read.err = m.readImage(ctx, models[i], &read)
+			read.at = time.Now()
+			out[i] = read
 			return nil
 		})
 	}
@@ -149,16 +155,16 @@ func (m *Mirror) readImages(ctx context.Context, models []wire.DesiredModel) []i
 	return out
 }
 
-// blobsOf returns the blobs of a model's image, and of the signatures that nodes have asked for. It returns nil
-// if the mirror does not serve its registry. found is that of imageBlobs.
-func (m *Mirror) blobsOf(ctx context.Context, model wire.DesiredModel) (_ map[digest.Digest]bool, found digest.Digest, _ error) {
+// readImage finds the blobs of a model's image, and of the signatures that nodes have asked for. It finds none
+// if the mirror does not serve its registry.
+func (m *Mirror) readImage(ctx context.Context, model wire.DesiredModel, read *imageBlobs) error {
 	ref, err := registry.ParseReference(model.Reference)
 	if err != nil {
-		return nil, "", err
+		return err
 	}
 	repo := Repository{Upstream: ref.Registry, Name: ref.Repository}.As(m.access.AccountOf(model, time.Now()))
 	if _, err := m.upstreams.Find(repo.Upstream); err != nil {
-		return nil, "", nil //nolint:nilerr // there is nothing to pin, and the report says so
+		return nil //nolint:nilerr // there is nothing to pin, and the report says so
 	}
 	ctx, cancel := context.WithTimeout(ctx, readImageTime)
 	defer cancel()
@@ -168,19 +174,19 @@ func (m *Mirror) blobsOf(ctx context.Context, model wire.DesiredModel) (_ map[di
 	}
 	manifest, isStale, err := m.manifests.ManifestSince(ctx, repo, cmp.Or(model.Digest, ref.ReferenceOrDefault()), since)
 	if err != nil {
-		return nil, "", err
+		return err
 	}
 	if model.Lookup != "" && !isStale {
-		found = manifest.Digest
+		read.found = manifest.Digest
 	}
-	blobs := map[digest.Digest]bool{}
+	read.repo, read.blobs = repo, map[digest.Digest]bool{}
 	for _, d := range m.manifests.StoredSignatures(repo, manifest.Digest).Blobs {
-		blobs[d] = true
+		read.blobs[d] = true
 	}
-	return blobs, found, m.addBlobs(ctx, repo, manifest, blobs, manifests.MaxDepth)
+	return m.addBlobs(ctx, manifest, read, manifests.MaxDepth)
 }
 
-func (m *Mirror) addBlobs(ctx context.Context, repo Repository, manifest Manifest, blobs map[digest.Digest]bool, depth int) error {
+func (m *Mirror) addBlobs(ctx context.Context, manifest Manifest, read *imageBlobs, depth int) error {
 	listed, err := manifests.Parse(manifest)
 	if err != nil {
 		return err
@@ -189,19 +195,19 @@ func (m *Mirror) addBlobs(ctx context.Context, repo Repository, manifest Manifes
 		return fmt.Errorf("manifest %s: it lies below too many indexes", manifest.Digest)
 	}
 	for _, desc := range listed.Manifests {
-		child, err := m.manifests.ListedManifest(ctx, repo, desc.Digest)
+		child, err := m.manifests.ListedManifest(ctx, read.repo, desc.Digest)
 		if err == nil {
-			err = m.addBlobs(ctx, repo, child, blobs, depth-1)
+			err = m.addBlobs(ctx, child, read, depth-1)
 		}
 		if err != nil {
 			return err
 		}
 	}
 	for _, blob := range listed.Blobs() {
-		blobs[blob.Digest] = true
+		read.blobs[blob.Digest] = true
 	}
 	if table := listed.FileTable(); table != "" {
-		blobs[table] = true
+		read.table, read.blobs[table] = table, true
 	}
 	return nil
 }

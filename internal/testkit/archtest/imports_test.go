@@ -48,7 +48,8 @@ var rules = []rule{
 	{"model/source", []string{"model", "internal/..."}, "sources know the model and nothing else"},
 	{"model/source/...", []string{"model", "model/source", "model/source/bucket", "model/source/remote", "model/internal/...", "internal/..."}, "sources know the model and nothing else"},
 
-	{"mirror", []string{"mirror/internal/...", "model", "swarm", "tracker/client", "tracker/wire", "peer/store", "internal/..."}, "the mirror sees model, swarm, the tracker's client and the store in which it keeps blobs"},
+	{"mirror/internal/sharedendpoint", []string{"mirror/internal/...", "model", "model/publish", "model/source/modelhub", "model/source/remote", "internal/..."}, "it reads model hubs as a packing does, into the mirror's cache"},
+	{"mirror", []string{"mirror/internal/...", "model", "model/source/modelhub", "swarm", "tracker/client", "tracker/wire", "peer/store", "internal/..."}, "the mirror sees model, swarm, the tracker's client and the store in which it keeps blobs"},
 	{"mirror/...", []string{"mirror", "mirror/...", "model", "swarm", "tracker/client", "tracker/wire", "peer/store", "internal/..."}, "the mirror sees model, swarm, the tracker's client and the store in which it keeps blobs"},
 
 	{"tracker/wire", []string{"model", "internal/..."}, "messages are data that every component imports"},

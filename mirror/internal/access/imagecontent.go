@@ -131,15 +131,15 @@ func (c *Checker) addContent(ctx context.Context, repo registries.Repository, ma
 // neither in a manifest. If the table is lost or wrong, nodes read the image as an ordinary one.
 func (c *Checker) addMetadata(ctx context.Context, repo registries.Repository, table digest.Digest, content map[digest.Digest]bool) error {
 	content[table] = true
-	layers, err := c.readTable(ctx, repo, table, maxFirstTable)
+	layers, err := c.ReadTable(ctx, repo, table, maxFirstTable)
 	for _, l := range layers {
 		content[l.Hashes] = true
 	}
 	return err
 }
 
-// readTable returns the layers of a file table. There are none if it is refused, wrong, or longer than limit.
-func (c *Checker) readTable(ctx context.Context, repo registries.Repository, table digest.Digest, limit int64) ([]model.Layer, error) {
+// ReadTable returns the layers of a file table. There are none if it is refused, wrong, or longer than limit.
+func (c *Checker) ReadTable(ctx context.Context, repo registries.Repository, table digest.Digest, limit int64) ([]model.Layer, error) {
 	size, err := c.cfg.Blobs.Stat(ctx, repo, table)
 	if registries.Refused(err) || err == nil && size > limit {
 		return nil, nil

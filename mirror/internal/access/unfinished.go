@@ -86,7 +86,7 @@ func (c *Checker) tableLists(ctx context.Context, m unfinishedModel, blobs *tabl
 	blobs.reading.Lock()
 	defer blobs.reading.Unlock()
 	if blobs.listed == nil {
-		layers, err := c.readTable(ctx, m.repo.As(m.account), m.table, model.MaxUnfinishedTable)
+		layers, err := c.ReadTable(ctx, m.repo.As(m.account), m.table, model.MaxUnfinishedTable)
 		if err != nil || len(layers) == 0 {
 			return false
 		}

@@ -24,6 +24,7 @@ type Blob struct {
 	cache *Cache
 	fill  *fill
 	repo  registries.Repository // with the account of this reader
+	file  *File                 // of this reader; nil for a registry
 }
 
 // Blob opens a blob, and starts its fill if necessary. It returns when the size is known. The caller closes the blob.
@@ -49,8 +50,13 @@ func (c *Cache) openBlob(ctx context.Context, repo registries.Repository, d dige
 	if err != nil {
 		return nil, "error", err
 	}
-	for {
-		f, started, err := c.joinFill(repo, up.BlobKey(d))
+	return c.openKey(ctx, Blob{cache: c, repo: repo}, up.BlobKey(d))
+}
+
+// openKey gives a reader its fill.
+func (c *Cache) openKey(ctx context.Context, b Blob, key store.Key) (*Blob, string, error) {
+	for repo := b.repo; ; {
+		f, started, err := c.joinFill(repo, b.file, key)
 		if err != nil {
 			return nil, "error", err
 		}
@@ -79,15 +85,16 @@ func (c *Cache) openBlob(ctx context.Context, repo registries.Repository, d dige
 			}
 			// The blob may have been on disk, or another account may have started the fill. So this account needs a
 			// check.
-			size, err := c.Stat(ctx, repo, d)
+			size, err := b.statedSize(ctx, key.Digest)
 			if err == nil && size != f.size {
-				err = wrongSizeError(repo, d, size)
+				err = wrongSizeError(repo, key.Digest, size)
 			}
 			if err != nil {
 				c.leaveFill(f)
 				return nil, "error", err
 			}
-			return &Blob{c, f, repo}, result, nil
+			b.fill = f
+			return &b, result, nil
 		case !started && f.repo != repo && !errors.Is(f.err, runner.ErrStopped):
 			c.leaveFill(f) // another repository failed: try this one
 		default:
@@ -95,6 +102,14 @@ func (c *Cache) openBlob(ctx context.Context, repo registries.Repository, d dige
 			return nil, result, f.err
 		}
 	}
+}
+
+// statedSize returns the size that upstream tells this reader.
+func (b *Blob) statedSize(ctx context.Context, d digest.Digest) (int64, error) {
+	if b.file != nil {
+		return b.file.Info.Size, nil
+	}
+	return b.cache.Stat(ctx, b.repo, d)
 }
 
 // Stat returns the size of a blob in bytes without starting its fill. The account in repo needs the registry's
@@ -133,10 +148,10 @@ func wrongSizeError(repo registries.Repository, d digest.Digest, size int64) err
 // Stores reports whether a blob is on the disk, or is being written there.
 func (c *Cache) Stores(repo registries.Repository, d digest.Digest) bool {
 	up, err := c.cfg.Upstreams.Find(repo.Upstream)
-	if err != nil {
-		return false
-	}
-	key := up.BlobKey(d)
+	return err == nil && c.stores(up.BlobKey(d))
+}
+
+func (c *Cache) stores(key store.Key) bool {
 	c.mu.Lock()
 	f := c.fills[key]
 	c.mu.Unlock()
@@ -229,7 +244,7 @@ func (b *Blob) readRange(ctx context.Context, off, n int64, use func(chunk []byt
 	}
 	buf := b.cache.buffers.get()
 	defer b.cache.buffers.put(buf)
-	meter := &b.cache.metersOf(b.repo).out
+	meter := &b.cache.metersOf(b.repo, f.key).out
 	for at := off; ; {
 		to, err := f.wait(ctx, at, end, whole)
 		if err != nil {
@@ -272,7 +287,7 @@ func (b *Blob) readChunk(chunk []byte, off int64, meter *flowmeter.Meter, use fu
 func (b *Blob) Close() { b.cache.leaveFill(b.fill) }
 
 // joinFill registers the caller as a user of the blob's fill. It starts a fill if there is none.
-func (c *Cache) joinFill(repo registries.Repository, key store.Key) (f *fill, started bool, err error) {
+func (c *Cache) joinFill(repo registries.Repository, file *File, key store.Key) (f *fill, started bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if f := c.fills[key]; f != nil {
@@ -287,7 +302,7 @@ func (c *Cache) joinFill(repo registries.Repository, key store.Key) (f *fill, st
 		return nil, false, err
 	}
 	f = newFill(key, repo)
-	f.users = 2 // runFill and the caller
+	f.file, f.users = file, 2 // runFill and the caller
 	if !c.cfg.Runner.Start(func(ctx context.Context) { c.runFill(ctx, f) }) {
 		return nil, false, runner.ErrStopped
 	}

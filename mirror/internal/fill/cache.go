@@ -81,12 +81,13 @@ type Cache struct {
 	meters   *lru.Cache[string, *meters] // by HOST/REPOSITORY
 
 	// Room on the disk.
-	makingRoom    sync.Mutex                       // held from the choice of victims until their room is reserved
-	unstored      *recent.Map[store.Key, struct{}] // see unstoredFor
-	partialHashes *recent.Map[store.Key, *partialHash]
-	windowMemory  *semaphore.Weighted
-	draftMemory   *draftMemory
-	fullness      fullness
+	makingRoom       sync.Mutex                       // held from the choice of victims until their room is reserved
+	unstored         *recent.Map[store.Key, struct{}] // see unstoredFor
+	partialHashes    *recent.Map[store.Key, *partialHash]
+	windowMemory     *semaphore.Weighted
+	fileWindowMemory *semaphore.Weighted
+	draftMemory      *draftMemory
+	fullness         fullness
 
 	mu    sync.Mutex
 	fills map[store.Key]*fill
@@ -99,14 +100,15 @@ func New(cfg Config) *Cache {
 	byRepository, _ := lru.New[string, *meters](wire.MaxFlows)
 	return &Cache{
 		cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, store: cfg.Store, rechecks: newRechecks(), fills: map[store.Key]*fill{},
-		unstored:      recent.New[store.Key, struct{}](unstoredFor, 1<<14),
-		partialHashes: recent.New[store.Key, *partialHash](partialHashFor, maxPartialHashes),
-		health:        cmp.Or(cfg.Health, new(cachedisk.Health)),
-		segments:      segments,
-		meters:        byRepository,
-		records:       &records{dir: filepath.Join(cfg.Dir, "drafts"), log: cfg.Logger, runner: cfg.Runner, ignored: map[recordFile]bool{}},
-		windowMemory:  semaphore.NewWeighted(windowMemory),
-		draftMemory:   newDraftMemory(cfg.DraftMemory),
+		unstored:         recent.New[store.Key, struct{}](unstoredFor, 1<<14),
+		partialHashes:    recent.New[store.Key, *partialHash](partialHashFor, maxPartialHashes),
+		health:           cmp.Or(cfg.Health, new(cachedisk.Health)),
+		segments:         segments,
+		meters:           byRepository,
+		records:          &records{dir: filepath.Join(cfg.Dir, "drafts"), log: cfg.Logger, runner: cfg.Runner, ignored: map[recordFile]bool{}},
+		windowMemory:     semaphore.NewWeighted(windowMemory),
+		fileWindowMemory: semaphore.NewWeighted(fileWindowMemory),
+		draftMemory:      newDraftMemory(cfg.DraftMemory),
 	}
 }
 

@@ -10,6 +10,7 @@
 //
 //	blob.go, fill.go              open and read a blob; the life of a fill
 //	fetch.go                      read ranges from upstream, for both kinds
+//	file.go                       blobs of the shared endpoint, which come from no registry
 //	plan.go                       which range of a stored blob comes next
 //	eviction.go, fullness.go      make room on the disk, or say that there is none
 //	diskfailure.go                what follows an error of the disk

@@ -62,10 +62,15 @@ func (c *Cache) DesiredBlobs() map[digest.Digest]bool {
 	return desired
 }
 
+// isDesired reports whether a blob is among DesiredBlobs. A File never is, because its source can list any digest.
+func isDesired(desired map[digest.Digest]bool, key store.Key) bool {
+	return desired[key.Digest] && !isFile(key)
+}
+
 // mayEvict returns the highest rank that is evicted for a blob. Anybody who may read a blob can keep it busy, so desired
 // models also evict other blobs that are busy.
 func (c *Cache) mayEvict(key store.Key) rank {
-	if c.DesiredBlobs()[key.Digest] {
+	if isDesired(c.DesiredBlobs(), key) {
 		return busyOther
 	}
 	return idleOther
@@ -87,7 +92,7 @@ func (c *Cache) occupants() (all []occupant) {
 				o.rank = busyOther
 			}
 		}
-		if desired[o.key.Digest] {
+		if isDesired(desired, o.key) {
 			o.rank = map[rank]rank{idleOther: idleDesired, busyOther: busyDesired}[o.rank]
 		}
 		all = append(all, o)
@@ -95,7 +100,7 @@ func (c *Cache) occupants() (all []occupant) {
 	for key, f := range c.fills {
 		if w := f.openedWindow(); w != nil && w.onDisk {
 			o := occupant{key: key, bytes: w.capacity, rank: busyOther, lastUsed: f.lastUsed, fill: f, isWindow: true}
-			if desired[key.Digest] {
+			if isDesired(desired, key) {
 				o.rank = windowDesired
 			}
 			all = append(all, o)

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/registry"
@@ -65,9 +64,9 @@ type blobFetch struct {
 	repo      registries.Repository
 	to        destination
 	received  *atomic.Int64
-	up        *registries.Client
-	client    *registry.Repository
-	desc      ocispec.Descriptor
+	up        origin
+	meter     *flowmeter.Meter
+	size      int64
 	hasRanges bool // upstream can send ranges; otherwise the whole blob is one range
 	group     *errgroup.Group
 
@@ -87,19 +86,15 @@ type fetchedRange struct {
 
 // fetchBlob reads the missing bytes of a blob from upstream.
 func (c *Cache) fetchBlob(ctx context.Context, f *fill, to destination, info registries.BlobInfo) error {
-	up, err := c.cfg.Upstreams.Find(f.repo.Upstream)
-	if err != nil {
-		return err
-	}
-	client, err := up.Client(f.repo)
+	up, err := c.originOf(f.repo, f.file, f.key.Digest, info.Size)
 	if err != nil {
 		return err
 	}
 	b := &blobFetch{
-		cache: c, repo: f.repo, to: to, received: &f.received, up: up, client: client, hasRanges: info.Ranges, streams: 1,
-		desc: ocispec.Descriptor{MediaType: "application/octet-stream", Digest: f.key.Digest, Size: info.Size},
+		cache: c, repo: f.repo, to: to, received: &f.received, up: up, hasRanges: info.Ranges, streams: 1,
+		meter: &c.metersOf(f.repo, f.key).in, size: info.Size,
 	}
-	up.Streams.Distance.Note(client.Distance())
+	up.Streams.Distance.Note(up.distance())
 	ctx = retry.OnThrottle(ctx, func() { up.Streams.Throttle(time.Now()) })
 	b.group, ctx = errgroup.WithContext(registry.ReuseAddresses(ctx))
 	b.group.Go(func() error { return b.fetchNextRange(ctx) })
@@ -153,17 +148,16 @@ func (b *blobFetch) countRunning(n int) {
 // fetchRange reads a range from upstream. planned is the length that the range was meant to have. The actual range may
 // be shorter.
 func (b *blobFetch) fetchRange(ctx context.Context, r *fetchedRange, planned int64) error {
-	meter := &b.cache.metersOf(b.repo).in
 	length, asked := r.end-r.start, time.Now()
-	meter.Begin(flowmeter.Reading)
-	body, err := b.client.OpenRange(ctx, b.desc, r.start, length)
-	meter.End(flowmeter.Reading)
+	b.meter.Begin(flowmeter.Reading)
+	body, err := b.up.openRange(ctx, r.start, length)
+	b.meter.End(flowmeter.Reading)
 	if err != nil {
-		return b.up.Explain(b.repo, err)
+		return err
 	}
 	defer body.Close()
 	b.up.Streams.NoteAnswer(time.Since(asked))
-	b.up.Streams.Distance.Note(b.client.Distance())
+	b.up.Streams.Distance.Note(b.up.distance())
 	lead := min(b.noteAnswer(time.Since(asked)), length/2)
 	hangs := time.AfterFunc(hangTime, func() { b.followHanging(ctx, r) })
 	defer hangs.Stop()
@@ -186,7 +180,7 @@ func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Read
 	if lead > 0 { // the first bytes of a blob are passed on at once
 		read = collect
 	}
-	meter := &b.cache.metersOf(b.repo).in
+	meter := b.meter
 	writeCtx := flowmeter.With(ctx, meter)
 	for at := r.start; at < r.end; {
 		meter.Begin(flowmeter.Reading)
@@ -281,7 +275,7 @@ func rangesToStart(streams, wanted int) int { return max(0, wanted-(streams-1)) 
 // nextLength returns the planned length of the next range in bytes.
 func (b *blobFetch) nextLength() int64 {
 	if !b.hasRanges {
-		return b.desc.Size
+		return b.size
 	}
 	ahead := b.to.isAhead()
 	b.mu.Lock()

@@ -24,6 +24,7 @@ import (
 type fill struct {
 	key      store.Key
 	repo     registries.Repository // of the request that started the fill
+	file     *File                 // of that request, while runFill runs; nil for a registry
 	opened   chan struct{}         // closed when the blob is open, or cannot be opened
 	users    int                   // guarded by Cache.mu; runFill is one of them
 	lastUsed time.Time             // when the last user left; guarded by Cache.mu
@@ -93,6 +94,11 @@ func (c *Cache) runFill(ctx context.Context, f *fill) {
 			c.avoidCopy(f)
 		}
 	}
+	if err == nil && f.file != nil && f.plan != nil {
+		c.rechecks.right.Put(f.key, struct{}{}, time.Now())
+	}
+	f.file.noteDamage(err)
+	f.file = nil // it has the token of a caller
 	err = c.noteFillEnd(ctx, f, err, time.Since(start))
 	if err != nil {
 		c.mu.Lock()
@@ -165,11 +171,12 @@ func (c *Cache) fillBlob(ctx context.Context, f *fill) error {
 	if err != nil {
 		return err
 	}
-	if blob.Verified() {
+	if !blob.Verified() {
+		c.metrics.Fills.Inc()
+	} else if !c.needsCheck(f.key) {
 		f.setBlob(blob, nil)
 		return nil
 	}
-	c.metrics.Fills.Inc()
 	p := newPlan(blob.Size(), blob.PieceLength(), min(c.cfg.RangeSize, blob.Size()/256), blob.Have)
 	resumed := p.missing < len(p.have)
 	f.setBlob(blob, p)
@@ -208,12 +215,7 @@ func (c *Cache) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blob
 	if err != nil && !mustPass(c.health.Note(err)) {
 		return nil, info, err
 	}
-	up, err := c.cfg.Upstreams.Find(f.repo.Upstream)
-	if err != nil {
-		return nil, info, err
-	}
-	info, err = c.askForBlob(ctx, up, f.repo, f.key)
-	if err != nil {
+	if info, err = c.infoOf(ctx, f); err != nil {
 		return nil, info, err
 	}
 	if sizeOnDisk < 0 {
@@ -229,6 +231,18 @@ func (c *Cache) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blob
 	}
 	blob, err = c.createBlob(ctx, store.Spec{Digest: f.key.Digest, Size: info.Size, Scope: f.key.Scope})
 	return blob, info, c.health.Note(err)
+}
+
+// infoOf returns what upstream says about the blob of a fill.
+func (c *Cache) infoOf(ctx context.Context, f *fill) (registries.BlobInfo, error) {
+	if f.file != nil {
+		return f.file.Info, nil
+	}
+	up, err := c.cfg.Upstreams.Find(f.repo.Upstream)
+	if err != nil {
+		return registries.BlobInfo{}, err
+	}
+	return c.askForBlob(ctx, up, f.repo, f.key)
 }
 
 // openComplete opens a blob if all of it is on the disk. Otherwise it returns the size for which a part was stored, or -1.

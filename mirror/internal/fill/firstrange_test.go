@@ -12,7 +12,7 @@ import (
 func TestFirstRangeIsShortBesideOthers(t *testing.T) {
 	streams := readahead.NewTuner(readahead.Limits{Least: 1, Most: 64, Total: 64, Far: readahead.FarStreams})
 	b := &blobFetch{
-		cache: &Cache{cfg: Config{RangeSize: 8 << 20}}, to: new(fill), up: &registries.Client{Streams: streams},
+		cache: &Cache{cfg: Config{RangeSize: 8 << 20}}, to: new(fill), up: origin{Link: registries.Link{Streams: streams}},
 		hasRanges: true, streams: 1,
 	}
 	alone := b.nextLength()

@@ -5,13 +5,18 @@ import (
 
 	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
 	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // meters measure the blobs of one repository: from upstream to the disk, and from there to readers.
 type meters struct{ in, out flowmeter.Meter }
 
-func (c *Cache) metersOf(repo registries.Repository) *meters {
+// metersOf returns the meters of a blob. Those of a File are not reported, because no node waits for it.
+func (c *Cache) metersOf(repo registries.Repository, key store.Key) *meters {
+	if isFile(key) {
+		return new(meters)
+	}
 	name := repo.Upstream + "/" + repo.Name
 	if known, ok := c.meters.Get(name); ok {
 		return known

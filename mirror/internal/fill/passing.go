@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
@@ -32,9 +31,13 @@ func (c *Cache) passBlob(ctx context.Context, f *fill, info registries.BlobInfo)
 	if info.Size > maxPassing {
 		return registries.WrapError(f.repo, fmt.Errorf("blob %s: the mirror has no room for its %d bytes, and passes on at most %d", f.key.Digest, info.Size, int64(maxPassing)))
 	}
-	up, err := c.cfg.Upstreams.Find(f.repo.Upstream)
-	if err != nil {
-		return err
+	isConfirmed := f.file != nil // each reader of a whole File checks it
+	if !isConfirmed {
+		up, err := c.cfg.Upstreams.Find(f.repo.Upstream)
+		if err != nil {
+			return err
+		}
+		isConfirmed = c.isConfirmed(up, f.repo.Upstream, f.key.Digest)
 	}
 	w, err := c.createWindow(ctx, f, info)
 	if err != nil {
@@ -45,7 +48,7 @@ func (c *Cache) passBlob(ctx context.Context, f *fill, info registries.BlobInfo)
 	if !fresh || h.n > info.Size {
 		h = newPartialHash()
 	}
-	if !c.isConfirmed(up, f.repo.Upstream, f.key.Digest) { // hashing it now saves ConfirmBlob a second copy
+	if !isConfirmed { // hashing it now saves ConfirmBlob a second copy
 		var described int64
 		h, described = c.resumeHash(f.key, info.Size, h)
 		w.plan.beginHash(h.n, described)
@@ -162,6 +165,7 @@ func (b *Blob) verifying(use func(chunk []byte) error) func(chunk []byte) error 
 		left -= int64(len(chunk))
 		if left == 0 && sum.Digest() != want {
 			err := registries.WrongDigestError(b.repo, want, sum.Digest())
+			b.file.noteDamage(err)
 			b.cache.cancelFill(b.fill, err)
 			return err
 		}
@@ -171,11 +175,7 @@ func (b *Blob) verifying(use func(chunk []byte) error) func(chunk []byte) error 
 
 // readUpstream calls use with the bytes from off to end, which it reads from upstream for this reader alone.
 func (b *Blob) readUpstream(ctx context.Context, off, end int64, buf []byte, use func(chunk []byte) error) error {
-	up, err := b.cache.cfg.Upstreams.Find(b.repo.Upstream)
-	if err != nil {
-		return err
-	}
-	client, err := up.Client(b.repo)
+	up, err := b.cache.originOf(b.repo, b.file, b.fill.key.Digest, b.Size())
 	if err != nil {
 		return err
 	}
@@ -185,9 +185,9 @@ func (b *Blob) readUpstream(ctx context.Context, off, end int64, buf []byte, use
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	body, err := client.OpenRange(ctx, ocispec.Descriptor{Digest: b.fill.key.Digest, Size: b.Size()}, off, end-off)
+	body, err := up.openRange(ctx, off, end-off)
 	if err != nil {
-		return up.Explain(b.repo, err)
+		return err
 	}
 	defer body.Close()
 	for off < end {

@@ -113,7 +113,7 @@ func (c *Cache) checkCopy(ctx context.Context, repo registries.Repository, key s
 	if _, complete := c.store.VerifiedSize(key); !complete {
 		return false, nil // an incomplete blob is checked when it is complete
 	}
-	f, _, err := c.joinFill(repo, key)
+	f, _, err := c.joinFill(repo, nil, key)
 	if err != nil {
 		return false, err
 	}

@@ -20,6 +20,8 @@ const (
 	memoryWindow = 16 << 20
 	// windowMemory is how many bytes all windows in memory have together: half of what the mirror's Pod requests.
 	windowMemory = 128 << 20
+	// fileWindowMemory is the same for Files, so that the clients of the shared endpoint take none from nodes.
+	fileWindowMemory = 128 << 20
 )
 
 // createWindow returns a window for a blob: on the disk if possible, otherwise in memory. The error may be a *fullError
@@ -37,12 +39,18 @@ func (c *Cache) createWindow(ctx context.Context, f *fill, info registries.BlobI
 		return nil, err
 	default:
 		w.capacity = max(1, min(info.Size, memoryWindow))
-		if !c.windowMemory.TryAcquire(w.capacity) {
-			c.fullness.noteRefusal(time.Now())
+		memory := c.windowMemory
+		if f.file != nil {
+			memory = c.fileWindowMemory
+		}
+		if !memory.TryAcquire(w.capacity) {
+			if f.file == nil {
+				c.fullness.noteRefusal(time.Now())
+			}
 			return nil, cmp.Or(c.health.Err(), c.fullError())
 		}
 		w.buffer = &memoryBuffer{bytes: make([]byte, w.capacity), free: func([]byte) error {
-			c.windowMemory.Release(w.capacity)
+			memory.Release(w.capacity)
 			return nil
 		}}
 	}

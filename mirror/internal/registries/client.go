@@ -91,22 +91,27 @@ func (r Repository) As(a Account) Repository {
 // Account returns the account that reads the repository.
 func (r Repository) Account() Account { return r.account }
 
-// Client sends requests to one registry.
-type Client struct {
-	Quick       *Client // the same registry for manifests: with fewer retries
-	cfg         Upstream
-	retry       registry.Retry
-	stall       time.Duration
+// Link limits the ranges that the mirror reads from one server.
+type Link struct {
 	Limit       *rate.Limiter // of blobs; nil means no limit
 	Slots       chan struct{} // each running range holds one
 	DirectSlots chan struct{} // each reader outside a window holds one; slow clients must not take those of the ranges
-	asked       atomic.Int64  // running requests, without ranges
-	live        *registry.Liveness
+	Streams     *readahead.Tuner
+}
 
-	Streams *readahead.Tuner
-	logins  *Logins
-	acr     ACR
-	noRole  *sync.Map // by account: why there are no temporary credentials
+// Client sends requests to one registry.
+type Client struct {
+	Link
+	Quick *Client // the same registry for manifests: with fewer retries
+	cfg   Upstream
+	retry registry.Retry
+	stall time.Duration
+	asked atomic.Int64 // running requests, without ranges
+	live  *registry.Liveness
+
+	logins *Logins
+	acr    ACR
+	noRole *sync.Map // by account: why there are no temporary credentials
 	// hasLogin means that the configuration had credentials when they were last needed. They replace those of the role.
 	hasLogin *atomic.Bool
 

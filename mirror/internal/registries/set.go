@@ -254,21 +254,26 @@ func (u *Set) Close() {
 	}
 }
 
+// NewLink returns the limits of a further server.
+func (u *Set) NewLink() Link {
+	limits := u.cfg.streamLimits()
+	return Link{ // a stream holds two slots for a moment, because its next range is requested early
+		Slots: make(chan struct{}, 2*limits.Total), DirectSlots: make(chan struct{}, maxDirectReads), Streams: readahead.NewTuner(limits),
+	}
+}
+
 // open makes a client. Requests for manifests use Client.Quick, which gives up sooner.
 func (u *Set) open(cfg Upstream) *Client {
-	limits := u.cfg.streamLimits()
-	limit, noRole, hasLogin := cfg.limiter(), new(sync.Map), new(atomic.Bool)
-	live, streams := &u.live, readahead.NewTuner(limits)
+	link, live, noRole, hasLogin := u.NewLink(), &u.live, new(sync.Map), new(atomic.Bool)
+	link.Limit = cfg.limiter()
 	if draft.Is(cfg.Name) {
 		live = new(registry.Liveness) // all drafts have the controller's address, and one silent source must not fail the others
-		streams = u.draftStreams
+		link.Streams = u.draftStreams
 	}
 	open := func(retry registry.Retry) *Client {
-		return &Client{ // a stream holds two slots for a moment, because its next range is requested early
-			cfg: cfg, retry: retry, stall: u.cfg.Stall, Limit: limit, Slots: make(chan struct{}, 2*limits.Total),
-			Streams: streams, clients: map[Repository]*registry.Repository{},
+		return &Client{
+			Link: link, cfg: cfg, retry: retry, stall: u.cfg.Stall, clients: map[Repository]*registry.Repository{},
 			logins: u.cfg.Logins, acr: u.cfg.ACR, noRole: noRole, hasLogin: hasLogin, live: live,
-			DirectSlots: make(chan struct{}, maxDirectReads),
 		}
 	}
 	retry := u.cfg.Retry

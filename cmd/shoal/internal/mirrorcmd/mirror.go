@@ -5,8 +5,11 @@ package mirrorcmd
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
+	"net/http"
 	"os"
 
 	"github.com/spf13/cobra"
@@ -38,6 +41,7 @@ type mirrorFlags struct {
 	keepFree  flagvalue.KeepFree
 	parallel  int
 	reach     []string
+	shared    sharedFlags
 	old       mirrorAliases
 }
 
@@ -55,6 +59,9 @@ clusters name. With --tracker, a node can read only the models of its own cluste
 everybody or to the Pod that asks. Without --tracker, a node can read everything that the mirror can. So the mirror uses
 the logins of docker login only with --tracker and --certs. Otherwise it has only those that --upstream names.
 
+With --shared-endpoint, it also caches Hugging Face and ModelScope for their own clients (docs/shared-endpoint.md). That
+needs neither --upstream nor --certs.
+
 A value of --upstream is the registry's name in image references, NAME=http(s)://HOST[:PORT] for another address, or an object.
 Objects are easier to write in the file of --config:
 
@@ -70,7 +77,8 @@ Objects are easier to write in the file of --config:
   - name: models-registry-vpc.cn-hangzhou.cr.aliyuncs.com
     acr: {instanceId: cri-kmsiwlxxdcvaduwb}        # temporary credentials (docs/logins.md)`,
 		Example: `  shoal mirror --dir /var/lib/shoal --tracker https://tracker:7070 --certs /etc/shoal/certs
-  shoal mirror --dir /var/lib/shoal --upstream registry.example.com --certs /etc/shoal/certs`,
+  shoal mirror --dir /var/lib/shoal --upstream registry.example.com --certs /etc/shoal/certs
+  shoal mirror --dir /var/lib/shoal --shared-endpoint`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runMirror(cmd.Context(), &f) },
 	}
@@ -84,6 +92,7 @@ Objects are easier to write in the file of --config:
 	fl.Var(&f.keepFree, "keep-free", flagvalue.KeepFreeHelp)
 	fl.IntVar(&f.parallel, "parallel", 0, "limit of parallel requests for one blob; the mirror uses several only if that is faster (0: 64)")
 	fl.StringArrayVar(&f.reach, "reach", nil, flagvalue.ReachHelp)
+	f.shared.register(fl)
 	f.Register(cmd, "127.0.0.1:7071")
 	f.old.register(fl)
 	return cmd
@@ -95,11 +104,18 @@ func runMirror(ctx context.Context, f *mirrorFlags) (err error) {
 		return err
 	}
 	f.upstreams = append(f.upstreams, inFiles...)
-	if f.dir == "" || len(f.upstreams) == 0 && f.tracker == "" {
-		return errors.New("--dir is needed, and --tracker or --upstream: they say which registries the mirror can read")
+	servesNodes := len(f.upstreams) > 0 || f.tracker != ""
+	if f.dir == "" || !servesNodes && !f.shared.enabled {
+		return errors.New("--dir is needed, and --tracker or --upstream: they say which registries the mirror can read. " +
+			"To cache only Hugging Face and ModelScope, give --dir and --shared-endpoint")
 	}
-	if err := f.LoadIdentity(ctx, certs.Identity{Role: certs.Mirror}); err != nil {
+	if err := f.shared.check(); err != nil {
 		return err
+	}
+	if servesNodes {
+		if err := f.LoadIdentity(ctx, certs.Identity{Role: certs.Mirror}); err != nil {
+			return err
+		}
 	}
 	reach, err := flagvalue.ParseReach(f.reach)
 	if err != nil {
@@ -128,7 +144,7 @@ func runMirror(ctx context.Context, f *mirrorFlags) (err error) {
 	if err != nil {
 		return err
 	}
-	l, err := f.Bind(ctx, "mirror", f.Listen)
+	ports, err := f.bindPorts(ctx, m, servesNodes)
 	if err != nil {
 		return err
 	}
@@ -137,18 +153,44 @@ func runMirror(ctx context.Context, f *mirrorFlags) (err error) {
 		group.Go(func() error { return f.ServeAdmin(ctx, nil) })
 		group.Go(func() error { return f.RenewIdentity(ctx) })
 		group.Go(func() error { return cache.Run(ctx) })
-		group.Go(func() error {
-			return f.Serve(ctx, l, f.ServerTLS(certs.Node, certs.Mirror, certs.Controller, certs.Client), m.Handler())
-		})
+		for _, p := range ports {
+			group.Go(func() error { return f.Serve(ctx, p.listener, p.tls, p.handler) })
+		}
 		return group.Wait()
 	})
+}
+
+// port is one for nodes, or that of the shared endpoint.
+type port struct {
+	listener net.Listener
+	tls      *tls.Config
+	handler  http.Handler
+}
+
+func (f *mirrorFlags) bindPorts(ctx context.Context, m *mirror.Mirror, servesNodes bool) (ports []port, _ error) {
+	if f.shared.enabled {
+		config, err := f.shared.serverTLS()
+		if err != nil {
+			return nil, err
+		}
+		l, err := f.Bind(ctx, "shared endpoint", f.shared.listen)
+		if err != nil {
+			return nil, err
+		}
+		ports = append(ports, port{l, config, m.SharedHandler()})
+	}
+	if !servesNodes {
+		return ports, nil
+	}
+	l, err := f.Bind(ctx, "mirror", f.Listen)
+	return append(ports, port{l, f.ServerTLS(certs.Node, certs.Mirror, certs.Controller, certs.Client), m.Handler()}), err
 }
 
 func (f *mirrorFlags) mirrorConfig(registries *upstreams.Opener) (cfg mirror.Config, err error) {
 	cfg = mirror.Config{
 		Dir: f.dir, Quota: int64(f.quota), Parallel: f.parallel, TagTTL: f.old.tagTTL,
 		Reach: registries.Addresses(), ACR: registries.ReplicaCredentials, ECR: new(cloud.AWS).ECRLogin,
-		Identify: f.Identify(), Version: release.This().Version, Registerer: f.Metrics, Logger: f.Log,
+		SharedEndpoint: f.shared.config(f.Slack), Identify: f.Identify(), Version: release.This().Version, Registerer: f.Metrics, Logger: f.Log,
 	}
 	if cfg.Name, err = os.Hostname(); err != nil {
 		return cfg, err

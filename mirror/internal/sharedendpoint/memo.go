@@ -1,0 +1,171 @@
+package sharedendpoint
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+
+	"github.com/shoal-project/shoal/mirror/internal/runner"
+	"github.com/shoal-project/shoal/model/source/modelhub"
+)
+
+const (
+	// answerLife is how long an answer of the source counts, from when it was asked.
+	answerLife = time.Minute
+	// failureLife is how long a question is not repeated if it got no answer.
+	failureLife = 10 * time.Second
+	// questionTime limits a question, and maxRunning the questions of a memo. They continue after their clients have left.
+	questionTime, maxRunning = 5 * time.Minute, 1024
+	// questionMemory is about how many bytes a question takes, besides its value.
+	questionMemory = 1024
+)
+
+var (
+	errSlow = errors.New("the source has not answered in time")
+	errBusy = errors.New("too many requests wait for the source")
+)
+
+// isOutage reports whether err says nothing about who may read what.
+func isOutage(err error) bool {
+	isRefusal, _ := modelhub.IsRefusal(err)
+	return err != nil && !isRefusal
+}
+
+// memo asks the source each question once for all who have the same token, and remembers the answers within a limit.
+type memo[T any] struct {
+	cfg   Config
+	limit int // bytes
+	weigh func(T) int
+
+	mu            sync.Mutex
+	byKey         *simplelru.LRU[memoKey, *question[T]]
+	used, running int
+}
+
+// memoKey is the hash of a question and a token.
+type memoKey [sha256.Size]byte
+
+func keyOf(what, token string) memoKey { return sha256.Sum256(fmt.Appendf(nil, "%q %q", what, token)) }
+
+// question does not change after done is closed. memo.mu guards it until then.
+type question[T any] struct {
+	asked   time.Time // by Settings.Now
+	overdue time.Time // when nobody waits for it any more
+	done    chan struct{}
+	ended   bool
+	value   T // after an error, the last one
+	err     error
+	memory  int
+}
+
+// ask sends a question. last is the previous answer for the same token, or the zero value.
+type ask[T any] func(ctx context.Context, token string, last T) (T, error)
+
+func newMemo[T any](cfg Config, limit int, weigh func(T) int) *memo[T] {
+	m := &memo[T]{cfg: cfg, limit: limit, weigh: weigh}
+	m.byKey, _ = simplelru.NewLRU(math.MaxInt, func(_ memoKey, q *question[T]) { m.used -= q.memory }) // fails only without a size
+	return m
+}
+
+// decide returns the source's answer for the caller of q, and the token that has got it.
+//
+// It first asks without the token. Everybody shares that answer, and only that one shows that a model is public.
+func (m *memo[T]) decide(q *request, what string, ask ask[T]) (value T, token string, err error) {
+	if !q.needsToken {
+		if value, err = m.get(q.Context(), q.deadline, what, "", ask); err == nil || q.token == "" {
+			return value, "", err
+		}
+	}
+	value, err = m.get(q.Context(), q.deadline, what, q.token, ask)
+	return value, q.token, err
+}
+
+// get returns the answer for one token. The value is useless after an error.
+func (m *memo[T]) get(ctx context.Context, deadline time.Time, what, token string, ask ask[T]) (value T, err error) {
+	question, err := m.join(keyOf(what, token), func(ctx context.Context, last T) (T, error) { return ask(ctx, token, last) })
+	if err != nil {
+		return value, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(time.Until(deadline), time.Until(question.overdue)))
+	defer cancel()
+	select {
+	case <-question.done:
+	case <-ctx.Done():
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !question.ended {
+		return value, errSlow
+	}
+	return question.value, question.err
+}
+
+// join returns the question that is running or still counts, or else starts a new one.
+func (m *memo[T]) join(key memoKey, ask func(context.Context, T) (T, error)) (*question[T], error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q := &question[T]{asked: m.cfg.Now(), overdue: time.Now().Add(m.cfg.Patience), done: make(chan struct{}), memory: questionMemory}
+	if old, ok := m.byKey.Get(key); ok {
+		life := answerLife
+		if isOutage(old.err) {
+			life = failureLife
+		}
+		if !old.ended || q.asked.Sub(old.asked) < life {
+			return old, nil
+		}
+		q.value, q.memory = old.value, old.memory
+	}
+	if m.running == maxRunning {
+		return nil, errBusy
+	}
+	last := q.value
+	started := m.cfg.Runner.Start(func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, questionTime)
+		defer cancel()
+		value, err := ask(ctx, last)
+		m.end(key, q, value, err)
+	})
+	if !started {
+		return nil, runner.ErrStopped
+	}
+	m.running++
+	m.putLocked(key, q)
+	return q, nil
+}
+
+func (m *memo[T]) end(key memoKey, q *question[T], value T, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.byKey.Remove(key) // while its memory is the one that was counted
+	if q.ended, q.err = true, err; err == nil {
+		q.value, q.memory = value, questionMemory+m.weigh(value)
+	}
+	m.running--
+	m.putLocked(key, q)
+	close(q.done)
+}
+
+// alias lets the answer to one question count for another one, unless that has a newer answer.
+func (m *memo[T]) alias(what, other, token string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	q, ok := m.byKey.Peek(keyOf(what, token))
+	old, hasOld := m.byKey.Peek(keyOf(other, token))
+	if ok && q.ended && q.err == nil && (!hasOld || old.asked.Before(q.asked)) {
+		m.putLocked(keyOf(other, token), q)
+	}
+}
+
+func (m *memo[T]) putLocked(key memoKey, q *question[T]) {
+	m.byKey.Remove(key)
+	m.byKey.Add(key, q)
+	for m.used += q.memory; m.used > m.limit && m.byKey.Len() > 1; {
+		m.byKey.RemoveOldest()
+	}
+}
