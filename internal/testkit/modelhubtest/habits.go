@@ -12,6 +12,8 @@ import (
 
 // Habits are the ways in which a server with Hugging Face's API can differ from it. The zero value has none.
 type Habits struct {
+	// Xet lists a large file with a Xet hash, too, as Hugging Face does.
+	Xet bool
 	// XetV2 lists a large file with a Xet hash, and without lfs (huggingface_hub, _commit_api.py).
 	XetV2 bool
 	// NoLFS lists a large file like any other.
@@ -30,6 +32,8 @@ type Habits struct {
 	NotRecursive bool
 	// RefusesExpand answers 404 to the parameter expand of a revision (huggingface_hub, issue 2974).
 	RefusesExpand bool
+	// MasksHashes lists asterisks for the sha256 of a file that the caller may not read, as Hugging Face does.
+	MasksHashes bool
 	// NamedCommit is the commit that each revision is said to be.
 	NamedCommit string
 }
@@ -97,6 +101,9 @@ func (s *Server) treeEntry(commit, path string, e entry) map[string]any {
 		item["size"] = len(e.pointer())
 	case !habits.NoLFS:
 		item["lfs"] = map[string]any{"oid": e.sha256, "size": e.size, "pointerSize": len(e.pointer())}
+	}
+	if habits.Xet && isLarge(path) {
+		item["xetHash"] = e.xetHash()
 	}
 	if habits.OID != nil {
 		item["oid"] = habits.OID(f)

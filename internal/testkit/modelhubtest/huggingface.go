@@ -57,7 +57,7 @@ func (s *Server) serveHuggingFace(w *faults.Writer, r *http.Request) {
 		revision, file, _ := strings.Cut(rest, "/")
 		req := request{model: unescape(model), revision: unescape(revision), file: unescape(file)}
 		files, commit, access, known, found := s.find(r, req.model, req.revision)
-		req.files, req.commit = files, commit
+		req.files, req.commit, req.mayRead = files, commit, access != Refused && (access != Gated || authorized(r))
 		switch {
 		case r.Header.Get("Authorization") != "" && !authorized(r):
 			refuseHF(w, http.StatusUnauthorized, "", "Invalid credentials in Authorization header")
@@ -84,6 +84,7 @@ type request struct {
 	model, revision, file string
 	commit                string
 	files                 snapshot
+	mayRead               bool
 }
 
 func unescape(part string) string {
@@ -152,6 +153,9 @@ func (s *Server) modelTree(w *faults.Writer, r *http.Request, req request) {
 		if !isFile {
 			entries = append(entries, map[string]any{"type": "directory", "oid": gitHash(req.commit, "tree", []byte(p)), "size": 0, "path": p})
 			continue
+		}
+		if s.cfg.Habits.MasksHashes && !req.mayRead {
+			e.sha256 = strings.Repeat("*", len(e.sha256))
 		}
 		if !s.cfg.Habits.NotRecursive || !strings.Contains(p, "/") {
 			entries = append(entries, s.treeEntry(req.commit, p, e))

@@ -150,9 +150,12 @@ func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q.repository = route.Hub.Repository(q.source.address, route.Name)
 	result := "answered"
 	defer func() { e.cfg.Requests.WithLabelValues(result).Inc() }()
-	if reason := e.whyRefused(q); reason != "" {
+	if status, reason := e.whyRefused(q); reason != "" {
 		result = "refused"
-		hubapi.Decline(w, http.StatusForbidden, reason)
+		if status == http.StatusForbidden { // otherwise huggingface_hub tells its user to check the connection
+			w.Header().Set("X-Error-Code", "GatedRepo")
+		}
+		hubapi.Decline(w, status, reason)
 		return
 	}
 	switch err := e.answer(w, q); {
@@ -170,22 +173,22 @@ func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// whyRefused returns "" for a request that is served.
-func (e *Endpoint) whyRefused(q *request) string {
+// whyRefused returns no reason for a request that is served.
+func (e *Endpoint) whyRefused(q *request) (status int, reason string) {
 	sendsToken := hubapi.HasLogin(q.Request) || q.Kind == hubapi.Login && q.Method == http.MethodPost
 	switch {
 	case sendsToken && q.TLS == nil && !e.cfg.PlainTokens:
-		return "this endpoint accepts tokens only over TLS, and yours was sent without. For public models, send none " +
+		return http.StatusUnauthorized, "this endpoint accepts tokens only over TLS, and yours was sent without. For public models, send none " +
 			"(HF_HUB_DISABLE_IMPLICIT_TOKEN=1). For others, its operator has to give it a certificate, or allow plain tokens"
 	case q.Kind == hubapi.Other || q.LeavesModel():
-		return "this endpoint only downloads models. For uploads, datasets and everything else, unset HF_ENDPOINT or MODELSCOPE_ENDPOINT"
+		return http.StatusForbidden, "this endpoint only downloads models. For uploads, datasets and everything else, unset HF_ENDPOINT or MODELSCOPE_ENDPOINT"
 	case q.Kind == hubapi.Login || e.cfg.Allows(q.Hub, q.Name, q.Revision):
-		return ""
+		return 0, ""
 	}
 	if _, _, isNamed := e.named.Get(q.repository+q.Revision, e.cfg.Now()); isNamed {
-		return ""
+		return 0, ""
 	}
-	return fmt.Sprintf("this endpoint does not serve %s at the revision %.100q: its operator can add the model to the Helm value "+
+	return http.StatusForbidden, fmt.Sprintf("this endpoint does not serve %s at the revision %.100q: its operator can add the model to the Helm value "+
 		"byName.models, or to --shared-endpoint-model", q.Name, cmp.Or(q.Revision, q.source.branch))
 }
 

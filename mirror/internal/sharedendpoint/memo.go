@@ -56,7 +56,7 @@ func keyOf(what, token string) memoKey { return sha256.Sum256(fmt.Appendf(nil, "
 // question does not change after done is closed. memo.mu guards it until then.
 type question[T any] struct {
 	asked   time.Time // by Settings.Now
-	overdue time.Time // when nobody waits for it any more
+	overdue time.Time // the deadline of its first caller, after which nobody waits for it
 	done    chan struct{}
 	ended   bool
 	value   T // after an error, the last one
@@ -88,7 +88,7 @@ func (m *memo[T]) decide(q *request, what string, ask ask[T]) (value T, token st
 
 // get returns the answer for one token. The value is useless after an error.
 func (m *memo[T]) get(ctx context.Context, deadline time.Time, what, token string, ask ask[T]) (value T, err error) {
-	question, err := m.join(keyOf(what, token), func(ctx context.Context, last T) (T, error) { return ask(ctx, token, last) })
+	question, err := m.join(keyOf(what, token), deadline, func(ctx context.Context, last T) (T, error) { return ask(ctx, token, last) })
 	if err != nil {
 		return value, err
 	}
@@ -107,10 +107,10 @@ func (m *memo[T]) get(ctx context.Context, deadline time.Time, what, token strin
 }
 
 // join returns the question that is running or still counts, or else starts a new one.
-func (m *memo[T]) join(key memoKey, ask func(context.Context, T) (T, error)) (*question[T], error) {
+func (m *memo[T]) join(key memoKey, deadline time.Time, ask func(context.Context, T) (T, error)) (*question[T], error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	q := &question[T]{asked: m.cfg.Now(), overdue: time.Now().Add(m.cfg.Patience), done: make(chan struct{}), memory: questionMemory}
+	q := &question[T]{asked: m.cfg.Now(), overdue: deadline, done: make(chan struct{}), memory: questionMemory}
 	if old, ok := m.byKey.Get(key); ok {
 		life := answerLife
 		if isOutage(old.err) {

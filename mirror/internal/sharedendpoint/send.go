@@ -96,6 +96,9 @@ func (e *Endpoint) open(d *download, file *fill.File, off, n int64, wasDamaged b
 	}
 	ctx, cancel := context.WithDeadline(d.Context(), d.firstByteDeadline())
 	defer cancel()
+	if d.isStale && isStored { // a slow disk is better than a source that is down
+		ctx = d.Context()
+	}
 	hasImage := !wasDamaged && (!isStored || isPart) && e.preferImage(d, file)
 	blob, err := e.cfg.Blobs.OpenFile(ctx, file)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/shoal-project/shoal/internal/hubapi"
 	"github.com/shoal-project/shoal/internal/hubcache"
@@ -108,7 +109,7 @@ func (e *Endpoint) savedSnapshot(q *request, revision string) *snapshot {
 	if prefix == "" {
 		return nil
 	}
-	s, err := e.snapshots.get(q.Context(), q.firstByteDeadline(), "saved "+prefix+revision, "", func(context.Context, string, *snapshot) (*snapshot, error) {
+	s, err := e.snapshots.get(q.Context(), time.Now().Add(questionTime), "saved "+prefix+revision, "", func(context.Context, string, *snapshot) (*snapshot, error) {
 		if listed, ok := readPublic[modelhub.Snapshot](e.public, q.repository, "revision "+revision); ok {
 			return newSnapshot(q.Name, revision, &listed), nil
 		}
