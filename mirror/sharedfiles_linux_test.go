@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -61,26 +62,25 @@ func (r *sharedRig) setWeights(content []byte) {
 }
 
 func TestSharedWrongFileNeverArrivesWhole(t *testing.T) {
-	for name, quota := range map[string]int64{"stored": 0, "passing": 2 * mib} {
+	for name, tc := range map[string]struct{ quota, begun int64 }{
+		"stored": {}, "stored and resumed": {0, 3 * mib}, "passing": {2 * mib, 0}, "passing and resumed": {2 * mib, 3 * mib},
+	} {
 		t.Run(name, func(t *testing.T) {
-			r := newSharedRig(t, modelhubtest.Habits{}, func(c *Config) { c.Quota = quota })
+			r := newSharedRig(t, modelhubtest.Habits{}, func(c *Config) { c.Quota = tc.quota })
 			weights := r.files[weightsName]
 			r.failWeights(faults.Fault{Flip: true, At: 1000})
-			has := r.resume(nil)
-			if len(has) == len(weights) {
+			if len(r.resume(make([]byte, tc.begun))) == len(weights) {
 				t.Fatal("the wrong file has arrived whole")
 			}
-			r.expect(r.get(weightsPath), "status 502", "did not have the checksum")
 
 			// The source recovers. The rest must not complete the wrong beginning.
 			r.failWeights(faults.Fault{})
 			r.restart()
 			last := fmt.Sprintf("bytes=%d-%d", 2*mib, len(weights)-1)
-			r.expect(r.get(weightsPath, "Range", last), "status 502")
+			r.expect(r.get(weightsPath, "Range", last), "status 502", "did not have the checksum")
 			r.passed.Add(int64(24 * time.Hour))
-			if has = r.resume(bytes.Repeat([]byte("wrong"), 1000)); !bytes.Equal(has, weights) {
-				t.Errorf("the client has %d bytes, which are not the file", len(has))
-			}
+			r.expectFile(weightsPath, weightsName)
+			r.expect(r.get(weightsPath, "Range", "bytes=5000-"), "status 502", "Delete the partial file")
 			r.expect(r.get(weightsPath, "Range", last), "status 206")
 		})
 	}
@@ -90,14 +90,11 @@ func TestSharedWrongFileNeverArrivesWhole(t *testing.T) {
 func TestSharedNotesDamageWithoutReader(t *testing.T) {
 	r := newSharedRig(t, modelhubtest.Habits{})
 	r.failWeights(faults.Fault{Flip: true, At: 1000})
-	first := r.get(weightsPath, "Range", "bytes=0-1999")
-	wait.For(t, "the fill has failed", func() bool { return bytes.Contains([]byte(r.log.String()), []byte("wrong blob")) })
+	r.get(weightsPath, "Range", "bytes=0-1999")
+	wait.For(t, "the fill has failed", func() bool { return strings.Contains(r.log.String(), "wrong blob") })
 	r.failWeights(faults.Fault{})
 	r.restart()
-	if first.status == http.StatusPartialContent && !bytes.Equal(r.resume(first.body), r.files[weightsName]) {
-		t.Error("the client has a wrong file")
-	}
-	r.expect(r.get(weightsPath, "Range", "bytes=2000-"), "status 200")
+	r.expect(r.get(weightsPath, "Range", "bytes=2000-"), "status 502")
 }
 
 func TestSharedWrongSmallFile(t *testing.T) {

@@ -12,8 +12,9 @@
 //   - The source has let the caller read a file within the last minute, or has let everybody read it. Only while the
 //     source is down or limits its rate does an older answer count, and only one for everybody.
 //   - A copy is only for the endpoint and the repository that it came from.
-//   - The last byte of a stored file, and of any whole one, is sent after its sha256 was checked. A download that may
-//     have got wrong bytes cannot be resumed.
+//   - The last byte of a download, also of a resumed one, is sent after the file's sha256 was checked. A download that
+//     may have got wrong bytes cannot be resumed. Other ranges are sent unchecked, as by the source, except for the
+//     last one of a stored file.
 //   - Tokens stay in memory, and only while a request to the source needs them.
 //
 // Where to find what:

@@ -34,7 +34,7 @@ const (
 )
 
 var errDamaged = errors.New("a copy did not have the checksum that the source lists, so nothing of this download can be kept. " +
-	"Try again in a few minutes. If this repeats, the file is damaged at the source")
+	"Delete the partial file from your cache, and try again in a few minutes. If this repeats, the file is damaged at the source")
 
 // noteDamage records that clients may have wrong bytes of a file. They can resume after days, and after a restart.
 func (e *Endpoint) noteDamage(repository string, sum digest.Digest) {
@@ -47,12 +47,13 @@ func (e *Endpoint) damageOf(repository string, sum digest.Digest) (ever, recentl
 	return err == nil, err == nil && e.cfg.Now().Sub(time.Unix(at, 0)) < damageTime
 }
 
+// resumes reports whether the client asks for the rest of the file. Clients that read parts name the end of each.
+func (d *download) resumes() bool { return strings.HasSuffix(d.Header.Get("Range"), "-") }
+
 // send answers with a file or a range of it. It has written nothing if it returns an error.
 func (e *Endpoint) send(w http.ResponseWriter, d *download, file *fill.File) error {
 	asked, size := d.Header.Get("Range"), d.entry.Size
-	wasDamaged, recently := e.damageOf(d.repository, file.Digest)
-	resumes := strings.HasSuffix(asked, "-")
-	if tag := d.Header.Get("If-Range"); resumes && wasDamaged || tag != "" && tag != d.snapshot.model.ETag(d.entry.Path) {
+	if tag := d.Header.Get("If-Range"); tag != "" && tag != d.snapshot.model.ETag(d.entry.Path) {
 		asked = "" // the client begins again
 	}
 	off, n, isPartial, err := pullapi.ParseRange(asked, size)
@@ -61,13 +62,14 @@ func (e *Endpoint) send(w http.ResponseWriter, d *download, file *fill.File) err
 		w.WriteHeader(http.StatusRequestedRangeNotSatisfiable)
 		return nil //nolint:nilerr // that is the answer
 	}
-	if recently && off > 0 && off+n == size {
-		return errDamaged
+	wasDamaged, recently := e.damageOf(d.repository, file.Digest)
+	if off > 0 && off+n == size && (recently || wasDamaged && d.resumes()) {
+		return errDamaged // not the whole file instead: huggingface_hub 0.36 would append that
 	}
 	body, err := e.open(d, file, off, n, wasDamaged)
 	switch {
-	case errors.Is(err, registries.ErrWrongBytes), errors.Is(err, fill.ErrDamaged), err != nil && wasDamaged && d.Header.Get("Range") != "":
-		return errDamaged // the source would complete the file
+	case errors.Is(err, registries.ErrWrongBytes), errors.Is(err, fill.ErrDamaged), err != nil && wasDamaged:
+		return errDamaged // nobody would check what the source sends
 	case err != nil:
 		return err
 	}
@@ -87,9 +89,9 @@ type body interface {
 }
 
 // open chooses where a range comes from. A file that was damaged never comes from an image, because a tenant can
-// write its own images. For the same reason, only a whole file comes from one before it is checked.
+// write its own images. For the same reason, a part that the client may use at once comes from one only after the check.
 func (e *Endpoint) open(d *download, file *fill.File, off, n int64, wasDamaged bool) (body, error) {
-	fromSource, isPart := file.OpenRange, n < d.entry.Size
+	fromSource, isPart := file.OpenRange, n < d.entry.Size && !d.resumes()
 	isStored := e.cfg.Blobs.StoresFile(file)
 	if isPart && n <= maxPeek && d.entry.Size > maxSmall && !isStored {
 		return openDirectly(d, fromSource, off, n)
@@ -112,7 +114,9 @@ func (e *Endpoint) open(d *download, file *fill.File, off, n int64, wasDamaged b
 		blob.Close()
 		return nil, err
 	}
-	return cached{blob, off, n}, nil
+	// CopyRange itself checks a whole file that passes through. For a range of that, the source sends all of it again.
+	awaitsCheck := off+n == blob.Size() && (blob.IsStored() || off > 0 && d.resumes())
+	return cached{blob, off, n, awaitsCheck}, nil
 }
 
 // isChecked waits for the sha256 of a stored file, as long as the client can still get its range from the source.
@@ -154,11 +158,12 @@ func (r direct) Close() {
 type cached struct {
 	*fill.Blob
 	off, n int64
+	// awaitsCheck sends the last byte only after the sha256 of the whole file was checked.
+	awaitsCheck bool
 }
 
-// writeTo sends the last byte of a stored file after its check. CopyRange does that for a whole file that passes through.
 func (r cached) writeTo(ctx context.Context, w http.ResponseWriter) error {
-	if !r.IsStored() || r.off+r.n < r.Size() {
+	if !r.awaitsCheck {
 		return r.CopyRange(ctx, tlsbatch.Writer(ctx, w), r.off, r.n)
 	}
 	held := min(r.n, heldBytes)
