@@ -3,6 +3,7 @@ package sharedendpoint
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
@@ -121,6 +122,8 @@ func (e *Endpoint) savedSnapshot(q *request, revision string) *snapshot {
 	return s
 }
 
+var errNoDocument = errors.New("the source has not described the model")
+
 // answerDocument passes on how the source describes a model. During an outage, it describes the model from its files.
 func (e *Endpoint) answerDocument(w http.ResponseWriter, q *request, s *snapshot) error {
 	target := q.URL.RequestURI()
@@ -135,11 +138,11 @@ func (e *Endpoint) answerDocument(w http.ResponseWriter, q *request, s *snapshot
 	case err == nil:
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(body) // it fails only if the client has gone
-	case isOutage(err):
-		e.noteOutage(q, err)
+	case isOutage(err): // err is not logged, because it has the client's query
+		e.noteOutage(q, errNoDocument)
 		s.model.Answer(w, q.Request, q.Route)
 	default:
-		return err
+		return errNoDocument
 	}
 	return nil
 }
