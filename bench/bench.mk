@@ -39,6 +39,7 @@ bench-all: bench bin/sim #: renew all raw results of that page
 	$(MAKE) --no-print-directory bench-fast SIZE=512MiB ARGS="--only disk,dirty --out $(RESULTS)/fast.jsonl"
 	$(MAKE) --no-print-directory bench-far ARGS="--out $(RESULTS)/far.jsonl"
 	bin/far --only mirror,pull,push --round-trip 30ms --loss 1 --out $(RESULTS)/far.jsonl
+	$(MAKE) --no-print-directory bench-hub ARGS="--out $(RESULTS)/hub.jsonl"
 	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
 	$(MAKE) --no-print-directory bench-dashboard | grep '^Benchmark.*ns/op' >$(RESULTS)/dashboard.txt
 	$(MAKE) --no-print-directory bench-scale | grep '^\[' >$(RESULTS)/scale.json
@@ -81,6 +82,16 @@ bench-far: bin/shoal bin/far bin/crane #: measure a long link with loss, beside 
 	  { apt-get update -qq && apt-get install -qq -y --no-install-recommends aria2 skopeo; }
 	@bin/far $(ARGS)
 	@bin/far --mib 288 $(ARGS) --loss 0
+
+# Measures the shared endpoint in turns with Olah, in about ten minutes. Needs root, Python, git, openssl, iproute2 and
+# 10 GiB of memory. bin/hub --help lists the rows.
+# make bench-hub ARGS="--only crowd,link"
+# With --out bench/results/hub.jsonl, the chosen rows replace their figures for make bench-page.
+.PHONY: bench-hub bin/hub
+bin/hub:
+	go build -ldflags "-X main.revision=$$(git describe --always --dirty --abbrev=12)" -o $@ ./bench/hub
+bench-hub: bin/shoal bin/hub $(HUBS)/installed #: measure the shared endpoint, beside Olah
+	@bin/hub $(ARGS)
 
 bench-node: #: measure one node, beside libtorrent
 	@$(MAKE) --no-print-directory bench-fast ARGS="--only floor,libtorrent $(ARGS)"
