@@ -16,6 +16,7 @@ import (
 // measured are all raw results. The template calls its methods.
 type measured struct {
 	fast, far []results.Line
+	hub       []results.Line
 	Fanout    []fanoutRun
 	sims      []simulation
 	Scale     []scaleRun
@@ -51,7 +52,7 @@ type simulation struct {
 }
 
 func readResults(dir string) (m measured, err error) {
-	var errs [11]error
+	var errs [12]error
 	m.fast, errs[0] = results.Read[results.Line](filepath.Join(dir, "fast.jsonl"))
 	m.Fanout, errs[1] = results.Read[fanoutRun](filepath.Join(dir, "fanout.jsonl"))
 	m.sims, errs[2] = results.Read[simulation](filepath.Join(dir, "sim.jsonl"))
@@ -63,6 +64,7 @@ func readResults(dir string) (m measured, err error) {
 	m.WithDragonfly, errs[8] = results.Read[results.Line](filepath.Join(dir, "rival-c9c202e6.jsonl"))
 	m.Fleet, errs[9] = readJSON[[]fleetRun](filepath.Join(dir, "fleet.json"))
 	m.Push, errs[10] = readJSON[pushRun](filepath.Join(dir, "push.json"))
+	m.hub, errs[11] = results.Read[results.Line](filepath.Join(dir, "hub.jsonl"))
 	return m, errors.Join(errs[:]...)
 }
 
@@ -84,10 +86,10 @@ func readMetrics(file string) (map[string]float64, error) {
 }
 
 func (m measured) line(figure string) (results.Line, error) {
-	lines := slices.Concat(m.fast, m.far)
+	lines := slices.Concat(m.fast, m.far, m.hub)
 	i := slices.IndexFunc(lines, func(l results.Line) bool { return l.Figure == figure && l.Program == results.Now })
 	if i < 0 {
-		return results.Line{}, fmt.Errorf("fast.jsonl and far.jsonl have no figure %s: run make bench-all", figure)
+		return results.Line{}, fmt.Errorf("fast.jsonl, far.jsonl and hub.jsonl have no figure %s: run make bench-all", figure)
 	}
 	return lines[i], nil
 }
@@ -108,7 +110,7 @@ func withRange(runs []float64) string {
 	return fmt.Sprintf("%s (%s to %s)", median, least, most)
 }
 
-// Median returns the median of a figure of bench/fast or bench/far.
+// Median returns the median of a figure of bench/fast, bench/far or bench/hub.
 func (m measured) Median(figure string) (string, error) {
 	l, err := m.line(figure)
 	if err != nil {
@@ -139,6 +141,19 @@ func (m measured) Row(figure string) (string, error) {
 		return "", err
 	}
 	return fmt.Sprintf("%s | %d MiB | %s", withRange(l.Runs), l.Size>>20, m.Letter(l.Machine)), nil
+}
+
+// BesideOlah returns two cells of a table for a figure of a row of bench/hub: that of Shoal, and that of Olah.
+func (m measured) BesideOlah(row, figure string) (string, error) {
+	shoal, err1 := m.Figure("hub." + row + ".shoal." + figure)
+	olah, err2 := m.Figure("hub." + row + ".olah." + figure)
+	return shoal + " | " + olah, errors.Join(err1, err2)
+}
+
+// Machine returns the machine on which a figure was measured.
+func (m measured) Machine(figure string) (string, error) {
+	l, err := m.line(figure)
+	return l.Machine, err
 }
 
 // Percent returns the median of a figure that is a share.
