@@ -63,7 +63,8 @@ func conditions(chosen []row) string {
 	var text strings.Builder
 	text.WriteString(`The model has 4 shards and 4 small files. The source imitates Hugging Face without Xet.
 All servers have the same TLS certificate, and all files are in memory. Each run starts a new server.
-Olah has its defaults, but a worker for each CPU. A server's CPU time counts until it is idle.
+Olah has its defaults, but a worker for each CPU, and its clients have longer timeouts.
+A server's CPU time counts until it is idle.
 A client is a process with snapshot_download, an empty cache and no token. Python's start is not timed.
 
 `)

@@ -90,8 +90,13 @@ func (t trial) download(ctx context.Context, endpoint string) (seconds float64, 
 	for i := range t.clients {
 		caches = append(caches, path("clients", fmt.Sprint(i)))
 	}
+	env := []string{"HF_ENDPOINT=" + endpoint}
+	if t.server == "olah" {
+		// Olah sends nothing while it fetches a block for another client. On a slow machine, that exceeds the default of 10 s.
+		env = append(env, "HF_HUB_DOWNLOAD_TIMEOUT=300", "HF_HUB_ETAG_TIMEOUT=300")
+	}
 	here := program.Place{Name: "this machine", Command: func(args ...string) *exec.Cmd {
-		return command(ctx, []string{"HF_ENDPOINT=" + endpoint}, args...)
+		return command(ctx, env, args...)
 	}}
 	if err := here.Output(ctx, &seconds, append([]string{t.python + "/bin/python", "-c", client, model}, caches...)...); err != nil {
 		return 0, err
