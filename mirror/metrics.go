@@ -24,8 +24,8 @@ func newMetrics() *metrics {
 	counter := func(n, help string) prometheus.Counter {
 		return prometheus.NewCounter(prometheus.CounterOpts{Name: name(n), Help: help})
 	}
-	counters := func(n, help, label string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name(n), Help: help}, []string{label})
+	counters := func(n, help string) *prometheus.CounterVec {
+		return prometheus.NewCounterVec(prometheus.CounterOpts{Name: name(n), Help: help}, []string{"result"})
 	}
 	return &metrics{
 		Metrics: fill.Metrics{
@@ -33,13 +33,13 @@ func newMetrics() *metrics {
 			SentBytes:     counter("sent_bytes_total", "Bytes of blobs sent to clients."),
 			PassedBytes:   counter("passed_bytes_total", "Bytes sent to clients of blobs that the disk could not store."),
 			EvictedBytes:  counter("evicted_bytes_total", "Bytes of blobs that were removed from the disk to make room."),
-			Requests:      counters("blob_requests_total", "Requests for blobs, by result: hit (on disk), join (arriving), fill (started a download), error.", "result"),
+			Requests:      counters("blob_requests_total", "Requests for blobs, by result: hit (on disk), join (arriving), fill (started a download), error."),
 			Fills:         counter("fills_total", "Downloads of blobs from upstream that were started."),
-			FillsEnded:    counters("fills_ended_total", "Downloads of blobs from upstream that ended, by result (ok, error, wrong_bytes).", "result"),
+			FillsEnded:    counters("fills_ended_total", "Downloads of blobs from upstream that ended, by result (ok, error, wrong_bytes)."),
 			Filling:       prometheus.NewGauge(prometheus.GaugeOpts{Name: name("fills_running"), Help: "Downloads of blobs from upstream that are running."}),
 		},
-		manifestRequests: counters("upstream_manifest_requests_total", "Requests for manifests to upstream registries, by result (ok, refused, down).", "result"),
-		sharedRequests:   counters("shared_endpoint_requests_total", "Requests to the shared endpoint, by result (answered, outage, forwarded, refused, damaged).", "result"),
+		manifestRequests: counters("upstream_manifest_requests_total", "Requests for manifests to upstream registries, by result (ok, refused, down)."),
+		sharedRequests:   counters("shared_endpoint_requests_total", "Requests to the shared endpoint, by result (answered, outage, forwarded, refused, damaged)."),
 		staleTags:        counter("stale_tags_total", "Tags that were answered with the last known digest because upstream was down."),
 		pinned:           prometheus.NewGauge(prometheus.GaugeOpts{Name: name("pinned_blobs"), Help: "Blobs that desired models need, on disk or not yet."}),
 		diskFailing:      prometheus.NewGauge(prometheus.GaugeOpts{Name: name("disk_failing"), Help: "1 while the mirror stores nothing because of errors of its disk, else 0."}),

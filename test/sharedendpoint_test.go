@@ -83,7 +83,7 @@ func (f *farm) get(model string, from int) *http.Response {
 
 func (f *farm) expectRest(has []byte) {
 	f.t.Helper()
-	rest, err := io.ReadAll(f.get("acme/big", len(has)).Body) //nolint:bodyclose // get does
+	rest, err := io.ReadAll(f.get("acme/big", len(has)).Body)
 	if !bytes.Equal(append(has, rest...), f.weights) {
 		f.t.Errorf("after %d bytes, the client has got %d, which are not the file: %v", len(has), len(rest), err)
 	}
@@ -94,11 +94,11 @@ func TestSharedEndpointIsKilled(t *testing.T) {
 	f := newFarm(t, 12<<20)
 	f.fault.Store(&faults.Fault{At: 6 << 20, Wait: t.Context().Done()})
 	f.start("--shared-endpoint-model", "hf://ACME/*@main")
-	body, has := f.get("acme/big", 0).Body, make([]byte, 4<<20) //nolint:bodyclose // get does
+	body, has := f.get("acme/big", 0).Body, make([]byte, 4<<20)
 	if _, err := io.ReadFull(body, has); err != nil {
 		t.Fatal(err)
 	}
-	if other := f.get("other/big", 0); other.StatusCode != http.StatusForbidden { //nolint:bodyclose // get does
+	if other := f.get("other/big", 0); other.StatusCode != http.StatusForbidden {
 		t.Errorf("a model that is not allowed has the status %d", other.StatusCode)
 	}
 	f.mirror.Kill()

@@ -158,7 +158,7 @@ func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		hubapi.Decline(w, status, reason)
 		return
 	}
-	switch err := e.answer(w, q); {
+	switch err := e.answer(w, q); { //nolint:contextcheck // q has the context
 	case r.Context().Err() != nil:
 	case errors.Is(err, errDamaged):
 		result = "damaged"
