@@ -30,6 +30,8 @@ type Policy struct {
 	HuggingFace, ModelScope string
 	// OnlineEndpoint answers for the model hubs in Pods that ask them.
 	OnlineEndpoint modeluse.Endpoint
+	// SharedEndpoint is where that sidecar, and the Pods themselves, may read other models.
+	SharedEndpoint modeluse.SharedEndpoint
 	// Roles lets Pods use the cloud roles that the ModelDistributions of their namespace may use.
 	Roles bool
 	// Weights is the default of the option weights for new Pods: "one", or else all.
@@ -85,8 +87,9 @@ func (c *Config) checkNamespace(name string) error {
 // admissionIn returns how the Pods of an allowed namespace are changed.
 func (c *Config) admissionIn(namespace string) modeluse.Admission {
 	return modeluse.Admission{
-		Mirrors: c.mirrors(), Endpoint: c.OnlineEndpoint, ChecksSignatures: c.Signatures.RuleFor(namespace) != nil,
-		Allows: func(m modeluse.Model) bool { return c.checkModel(namespace, m) == nil },
+		Mirrors: c.mirrors(), Endpoint: c.OnlineEndpoint, Shared: c.SharedEndpoint,
+		ChecksSignatures: c.Signatures.RuleFor(namespace) != nil,
+		Allows:           func(m modeluse.Model) bool { return c.checkModel(namespace, m) == nil },
 	}
 }
 

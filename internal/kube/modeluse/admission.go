@@ -17,6 +17,7 @@ type Admission struct {
 	// ChecksSignatures keeps containers from staying online unasked, because they could then load unsigned models.
 	ChecksSignatures bool
 	Endpoint         Endpoint
+	Shared           SharedEndpoint
 }
 
 // Inject is the method Inject of the zero Admission.

@@ -5,8 +5,18 @@ import (
 	"fmt"
 	"net/url"
 	"regexp"
+	"strconv"
 	"strings"
+
+	corev1 "k8s.io/api/core/v1"
 )
+
+// SharedEndpoint is the mirrors' cache of the model hubs. It reads Admission.Mirrors. The zero value means that there is none.
+type SharedEndpoint struct {
+	URL string
+	// PlainTokens means that it accepts tokens without TLS.
+	PlainTokens bool
+}
 
 // These variables tell a sidecar about the shared endpoint. They are no flags, because the sidecar's program comes from
 // the node, which may have an earlier release than the controller and would refuse an unknown flag.
@@ -22,6 +32,21 @@ const (
 // sourceOf returns the address at which Shoal reads a model of a hub.
 func (a Admission) sourceOf(m Model) string {
 	return CleanEndpoint(cmp.Or(m.Endpoint, a.Mirrors[m.Kind], clients[m.Kind].site))
+}
+
+// sharedSource returns the address at which the shared endpoint reads a hub.
+func (a Admission) sharedSource(hub Kind) string { return a.sourceOf(Model{Kind: hub}) }
+
+// sharedVariables returns what the sidecar for a hub has to know about the shared endpoint.
+func (a Admission) sharedVariables(hub Kind) []corev1.EnvVar {
+	if a.Shared.URL == "" {
+		return nil
+	}
+	return []corev1.EnvVar{
+		{Name: SharedVariable, Value: a.Shared.URL},
+		{Name: SharedSourceVariable, Value: a.sharedSource(hub)},
+		{Name: SharedPlainTokensVariable, Value: strconv.FormatBool(a.Shared.PlainTokens)},
+	}
 }
 
 // checkHubs returns an error if a container names another hub than the one that Shoal reads. It would get that hub's
@@ -41,7 +66,13 @@ func (a Admission) checkHubs(p *program) error {
 		case !isKnown || isUnknown(own):
 			p.warn("gets %s from %s, and admission cannot compare that with its %s: give the variable a plain value",
 				m.Address(), a.sourceOf(m), variable)
-		case !SameHub(own, a.sourceOf(m)):
+		case SameHub(own, a.sourceOf(m)):
+		case IsSharedEndpoint(own, a.Shared.URL):
+			if source := a.sharedSource(m.Kind); !SameHub(source, a.sourceOf(m)) {
+				return fmt.Errorf("has %s=%s, which reads %s, but would get %s from %s: remove the variable, or endpoint= from the annotation",
+					variable, withoutLogin(own), source, m.Address(), a.sourceOf(m))
+			}
+		default:
 			return fmt.Errorf("has %s=%s, but would get %s from %s: add endpoint=%[2]s to the annotation, or remove the variable",
 				variable, withoutLogin(own), m.Address(), a.sourceOf(m))
 		}

@@ -55,9 +55,10 @@ func (a Admission) sidecarOf(p *program, listed []Model, port int32) corev1.Cont
 	for _, m := range listed {
 		args = append(args, m.Name+"="+a.sourceOf(m))
 	}
+	env := append(p.variablesOfSidecar(client), a.sharedVariables(listed[0].Kind)...)
 	return corev1.Container{
 		Name: client.sidecarName(port), Image: p.Image, ImagePullPolicy: p.ImagePullPolicy, WorkingDir: p.WorkingDir,
-		Command: command, Args: args, EnvFrom: slices.Clone(p.EnvFrom), Env: p.variablesOfSidecar(client), VolumeMounts: mounts,
+		Command: command, Args: args, EnvFrom: slices.Clone(p.EnvFrom), Env: env, VolumeMounts: mounts,
 		RestartPolicy: new(corev1.ContainerRestartPolicyAlways), SecurityContext: helper.SecurityOf(p.Container),
 		Resources: a.Endpoint.resourcesFor(p.container), TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 		// The next container starts when this hook has ended. With a startup probe, it would wait for the next probe.

@@ -44,6 +44,8 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&f.cpu, "by-name-online-cpu", "250m", "CPU request of that sidecar, and its limit if its container has one")
 	fl.StringVar(&f.memory, "by-name-online-memory", "128Mi", "memory request and limit of that sidecar")
 	fl.BoolVar(&p.OnlineEndpoint.NoSidecars, "by-name-online-no-sidecars", false, "before Kubernetes 1.29: give online Pods a warning instead of that sidecar")
+	fl.StringVar(&p.SharedEndpoint.URL, "by-name-shared-endpoint", "", "URL of the mirrors' shared endpoint. These Pods may name it, and their sidecars read other models there (default: none)")
+	fl.BoolVar(&p.SharedEndpoint.PlainTokens, "by-name-shared-plain-tokens", false, "let these sidecars send tokens to that endpoint without TLS")
 	fl.BoolVar(&p.Roles, "by-name-roles", false, "let these Pods use the cloud roles of --role-namespaces")
 	fl.StringVar(&p.Weights, "by-name-weights", modeluse.AllCopies, "default of the option weights for new Pods: one or all")
 	fl.BoolVar(&p.Drafts, "by-name-drafts", false, "let nodes fetch their models from Hugging Face or ModelScope before these are packed. It needs --steer-pods, and mirrors of --mirror-pod with --drafts")
@@ -68,6 +70,9 @@ func (f *byNameFlags) register(fl *pflag.FlagSet) {
 // minSidecarMemory has room for the endpoint and its probe.
 const minSidecarMemory = 64 << 20
 
+// sharedURL has no room for a login, which every sidecar would show.
+var sharedURL = regexp.MustCompile(`^https?://[][A-Za-z0-9.:-]+$`)
+
 // policy checks the flags.
 func (f *byNameFlags) policy(signatures *signature.Policy) (p controller.ByNamePolicy, err error) {
 	p = f.allowed
@@ -86,6 +91,9 @@ func (f *byNameFlags) policy(signatures *signature.Policy) (p controller.ByNameP
 	}
 	if p.Weights != modeluse.OneCopy && p.Weights != modeluse.AllCopies {
 		return p, fmt.Errorf("--by-name-weights is %q: write one or all", p.Weights)
+	}
+	if url := p.SharedEndpoint.URL; url != "" && !sharedURL.MatchString(url) {
+		return p, errors.New("--by-name-shared-endpoint has to be http://HOST[:PORT] or https://HOST[:PORT]")
 	}
 	cpu, errCPU := resource.ParseQuantity(f.cpu)
 	memory, errMemory := resource.ParseQuantity(f.memory)
