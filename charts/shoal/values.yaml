@@ -123,6 +123,16 @@ byName:
     # UID that names this cluster's folder there. Set it to [take over the models of a lost cluster](../../docs/recovery.md#models-in-a-fleets-registry). Empty: that of the namespace kube-system
     cluster: ""
 
+sharedEndpoint:
+  # Whether the mirrors cache Hugging Face and ModelScope for Pods whose `HF_ENDPOINT` or `MODELSCOPE_ENDPOINT` names the Service `shoal-endpoint`. `byName.models` limits the models, and `byName.huggingFaceEndpoint` and `byName.modelScopeEndpoint` are the sources. A [NetworkPolicy](../../docs/ports.md#the-shared-endpoint) admits only `byName.namespaces`
+  enabled: false
+  # Secret (type `kubernetes.io/tls`) in this namespace with its certificate. Mirrors do not start until it exists. Empty: plain HTTP
+  tlsSecret: ""
+  # Whether it accepts tokens over plain HTTP, where others on the network can read them
+  plainTokens: false
+  # Address that clients use, if the certificate has another name. Empty: `http://shoal-endpoint.NAMESPACE.svc`, or `https://` with `tlsSecret`
+  url: ""
+
 tenants:
   # Whether the roles `view`, `edit` and `admin` may [read the ModelDistributions of their namespace](../../docs/tenants.md). With `false`, bind the ClusterRole `shoal-model-reader` yourself
   aggregateToView: true

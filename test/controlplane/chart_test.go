@@ -58,6 +58,8 @@ func (s *server) chart(t *testing.T, values ...string) {
 var kinds = []struct{ name, values string }{
 	{"default", ""},
 	{"models by name", "byName.namespaces={*},byName.endpoints={minio:9000},steering.enabled=false,byName.enforce=true,forwarder.enabled=true"},
+	{"shared endpoint", "sharedEndpoint.enabled=true,sharedEndpoint.tlsSecret=tls,sharedEndpoint.plainTokens=true," +
+		"byName.huggingFaceEndpoint=hf.example.com,byName.modelScopeEndpoint=ms.example.com"},
 	{"compile caches", "compileCaches.namespaces={*},steering.strong=true"},
 	{"roles and a proxy", rolesAndProxy},
 	{"signatures", signaturesAndSigning},
@@ -108,6 +110,14 @@ func TestChartRefuses(t *testing.T) {
 		{"unknown engine", "hub.engine.name=ocm", "at '/hub/engine/name': value must be one of 'direct', 'karmada'"},
 		{"engine without a kubeconfig", "hub.engine.name=karmada", "hub.engine.secret is not"},
 		{"kubeconfig without an engine", "hub.engine.secret=engine", "hub.engine.name is direct"},
+		{"shared endpoint without a mirror", "sharedEndpoint.enabled=true,member.enabled=false", "needs a mirror in this cluster"},
+		{"shared endpoint as its own source", "sharedEndpoint.enabled=true,byName.huggingFaceEndpoint=http://shoal-endpoint:80/", "would ask itself"},
+		{
+			"the same by its other name", "sharedEndpoint.enabled=true,sharedEndpoint.url=https://m.test:8443/,byName.modelScopeEndpoint=M.test:8443",
+			"byName.modelScopeEndpoint=M.test:8443 is the shared endpoint",
+		},
+		{"plain address for TLS", "sharedEndpoint.enabled=true,sharedEndpoint.tlsSecret=tls,sharedEndpoint.url=http://m.test", "write https://"},
+		{"metrics on the shared endpoint's port", "sharedEndpoint.enabled=true,metrics.enabled=true,metrics.port=7084", "port of the shared endpoint"},
 		{"half a region", "region.tracker=https://10.0.0.1:7070", "region.tracker is set, but region.mirror is not"},
 		{"region of a hub", "member.enabled=false,region.tracker=https://a:1,region.mirror=https://a:2", "Only a member joins a region"},
 		{"region with another authority", "cluster.name=b,region.tracker=https://a:1,region.mirror=https://a:2", "set certificates.existingCA to its name"},

@@ -150,6 +150,12 @@ request.namespace in {{ without $namespaces "*" | toJson }}
 - {{ printf "--by-name-%s=%s" (get $flags $name) (join "," $value) | quote }}
 {{- end }}
 - --by-name-drafts={{ dig "drafts" true .Values.byName }}
+{{- with include "shoal.sharedEndpoint" . }}
+- --by-name-shared-endpoint={{ . }}
+{{- if $.Values.sharedEndpoint.plainTokens }}
+- --by-name-shared-plain-tokens
+{{- end }}
+{{- end }}
 {{- if (.Values.byName.onlineEndpoint).enabled }}
 - --by-name-online-endpoint
 {{- range $name, $value := omit .Values.byName.onlineEndpoint "enabled" }}

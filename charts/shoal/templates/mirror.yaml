@@ -132,6 +132,9 @@ spec:
         {{- range $host, $url := .Values.mirror.reach }}
         - {{ printf "--reach=%s=%s" $host $url | quote }}
         {{- end }}
+        {{- if include "shoal.sharedEndpoint" . }}
+        {{- include "shoal.sharedEndpointArgs" . | nindent 8 }}
+        {{- end }}
         {{- include "shoal.extraArgs" (list . "mirror") | nindent 8 }}
         {{- include "shoal.env" (list . list "mirror") | nindent 8 }}
         {{- include "shoal.cloudKeys" . | nindent 8 }}
@@ -140,6 +143,10 @@ spec:
           containerPort: 7071
         - name: admin
           containerPort: 7079
+        {{- if include "shoal.sharedEndpoint" . }}
+        - name: shared-endpoint
+          containerPort: 7084
+        {{- end }}
         {{- include "shoal.metricsPorts" . | nindent 8 }}
         {{- include "shoal.probes" . | nindent 8 }}
         {{- /* TLS and hashes take more CPU if the node has it. The memory is without the page cache, which the kernel takes back. */}}
@@ -150,6 +157,11 @@ spec:
         {{- include "shoal.issuerMount" . | nindent 8 }}
         {{- include "shoal.markerMount" . | nindent 8 }}
         {{- include "shoal.extraCAsMount" . | nindent 8 }}
+        {{- if include "shoal.sharedEndpointSecret" . }}
+        - name: shared-endpoint
+          mountPath: /etc/shoal/shared-endpoint
+          readOnly: true
+        {{- end }}
         {{- if .Values.mirror.upstreams }}
         - name: upstreams
           mountPath: /etc/shoal/upstreams
@@ -162,6 +174,11 @@ spec:
       {{- include "shoal.issuerVolume" . | nindent 6 }}
       {{- include "shoal.markerVolume" . | nindent 6 }}
       {{- include "shoal.extraCAsVolume" . | nindent 6 }}
+      {{- with include "shoal.sharedEndpointSecret" . }}
+      - name: shared-endpoint
+        secret:
+          secretName: {{ . | quote }}
+      {{- end }}
       {{- if .Values.mirror.upstreams }}
       - name: upstreams
         configMap:
