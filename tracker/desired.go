@@ -209,7 +209,8 @@ func checkModel(m *wire.DesiredModel) error {
 	if needsChoice(m) && m.AllNodes {
 		return refuse(http.StatusBadRequest, "model %q has allNodes together with nodeCount or paused: list the nodes instead of allNodes", m.Name)
 	}
-	return cmp.Or(checkText("lookup", m.Lookup, maxLabel), checkNames("a node's name", m.Requested), checkImages(m.Images))
+	return cmp.Or(checkText("lookup", m.Lookup, maxLabel), checkText("source", m.Source, maxLabel),
+		checkNames("a node's name", m.Requested), checkImages(m.Images))
 }
 
 // needsChoice reports whether the tracker chooses the nodes that preload a model.

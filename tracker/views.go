@@ -106,7 +106,7 @@ func copyModels(all []*wire.DesiredModel) []wire.DesiredModel {
 	return models
 }
 
-// nodeView returns the models that a node should have, without logins and lists of nodes.
+// nodeView returns the models that a node should have, without logins, sources and lists of nodes.
 func (d *desiredSet) nodeView(node string) []*shownModel {
 	awaited := d.requested[node]
 	indexes := append(d.modelsFor(node), awaited...)
@@ -125,7 +125,7 @@ func (d *desiredSet) nodeView(node string) []*shownModel {
 }
 
 func showToNodes(m wire.DesiredModel) *shownModel {
-	m.Login, m.ImageLogins, m.Awaited = nil, nil, false
+	m.Login, m.ImageLogins, m.Awaited, m.Source = nil, nil, false, ""
 	return show(withoutNodes(m))
 }
 

@@ -74,6 +74,10 @@ type ModelDistributionStatus struct {
 	// It is empty for uploads, volumes and copied images, and if the image was found in a registry while its source was away.
 	// +optional
 	Verified string `json:"verified,omitempty"`
+	// The endpoint of the model hub against which the packed files were verified. It stays when the spec gets another
+	// one. The shared endpoint takes files from the image only if it reads this endpoint.
+	// +optional
+	SourceEndpoint string `json:"sourceEndpoint,omitempty"`
 	// What the packing has noticed without failing, for example a pattern that matches no file.
 	// +optional
 	// +listType=atomic

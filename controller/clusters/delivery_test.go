@@ -3,6 +3,7 @@ package clusters
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"testing"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -53,13 +54,13 @@ func TestViewOfADelivery(t *testing.T) {
 	}
 }
 
-// The hub would repeat a request for ever if it missed the labels in the answer.
-func TestLabelsAreDeliveredOnce(t *testing.T) {
+// The hub would repeat a request for ever if it missed the labels or the source in the answer.
+func TestAnnotationsAreDeliveredOnce(t *testing.T) {
 	d := newDelivery(t, false)
-	d.wanted.Annotations = map[string]string{shoalv1alpha1.LabelsAnnotation: "a=b"}
+	d.wanted.Annotations = map[string]string{shoalv1alpha1.LabelsAnnotation: "a=b", shoalv1alpha1.SourceAnnotation: "0123"}
 	replica, _ := reported(d.wanted)
 	raw, _ := json.Marshal(shoalv1alpha1.ModelDeliveryStatus{Revision: "new", Replica: replica})
-	if r := readReport(raw); !d.asksFor(d.wanted, r) || d.view(r).Annotations[shoalv1alpha1.LabelsAnnotation] != "a=b" {
+	if r := readReport(raw); !d.asksFor(d.wanted, r) || !maps.Equal(d.view(r).Annotations, d.wanted.Annotations) {
 		t.Errorf("after %s, the hub asks again", raw)
 	}
 }

@@ -76,6 +76,9 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 	if len(md.Labels) > 0 {
 		metav1.SetMetaDataAnnotation(&r.ObjectMeta, shoalv1alpha1.LabelsAnnotation, labels.Set(md.Labels).String())
 	}
+	if source := repositoryOf(md); source != "" {
+		metav1.SetMetaDataAnnotation(&r.ObjectMeta, shoalv1alpha1.SourceAnnotation, source)
+	}
 	// Mirrors do not know namespaces, so the hub decides who may use their roles.
 	switch roles := h.packer.Registries.Roles; {
 	case l.PullSecret != "":
@@ -96,6 +99,24 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 		}
 	}
 	return r
+}
+
+// modelHubOf returns the source of md, or nil if that is no model hub.
+func modelHubOf(md *v1alpha1.ModelDistribution) (hubcache.Hub, *v1alpha1.HuggingFaceSource) {
+	if s := md.Spec.ModelSource.ModelScope; s != nil {
+		return hubcache.ModelScope, (*v1alpha1.HuggingFaceSource)(s)
+	}
+	return hubcache.HuggingFace, md.Spec.ModelSource.HuggingFace
+}
+
+// repositoryOf returns the value of SourceAnnotation. Once md is packed, its hub and model cannot change, but its endpoint
+// can. At another endpoint, a stranger may own that name, so only the status counts.
+func repositoryOf(md *v1alpha1.ModelDistribution) string {
+	hub, at := modelHubOf(md)
+	if at == nil || !isPacked(md) || md.Status.SourceEndpoint == "" {
+		return ""
+	}
+	return hub.Repository(md.Status.SourceEndpoint, string(at.Model))
 }
 
 // hubRevisions returns the commit that was packed, and the revision that was asked for, if the source is a model hub.
@@ -231,7 +252,8 @@ func (h *reconciler) observeChosenCluster(ctx context.Context, md *v1alpha1.Mode
 	i := choosePullRegistry(*o, cluster.Region, pullable)
 	if c.replica != nil && o.packed != "" && i >= 0 {
 		c.upToDate = equality.Semantic.DeepEqual(c.replica.Spec, h.desiredReplica(md, *o, o.locations[i]).Spec) &&
-			c.replica.Annotations[shoalv1alpha1.LabelsAnnotation] == labels.Set(md.Labels).String()
+			c.replica.Annotations[shoalv1alpha1.LabelsAnnotation] == labels.Set(md.Labels).String() &&
+			c.replica.Annotations[shoalv1alpha1.SourceAnnotation] == repositoryOf(md)
 	} else {
 		c.upToDate = c.replica != nil && i < 0 // while its registry does not answer, the ModelReplica stays as it is
 	}

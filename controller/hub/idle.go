@@ -156,6 +156,7 @@ func (w conditionWriter) describeIdle() {
 	}
 	w.status.Revision = w.status.Recorded.Revision
 	w.status.Packing, w.status.Warnings, w.status.LeftOut, w.status.Verified = nil, nil, "", ""
+	w.status.SourceEndpoint = ""
 	message := "no Pod uses the model. The next one gets the revision " + w.status.Revision
 	w.set(v1alpha1.ConditionPackaged, false, conditions.ReasonIdle, message)
 	// With a Ready that is false, GitOps tools would wait for ever. With one that is true, Pods would not wait.

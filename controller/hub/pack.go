@@ -188,6 +188,10 @@ func recordPacking(md *v1alpha1.ModelDistribution, pack operationState) bool {
 		describePacking(observed{packing: pack}, s)
 		s.Digest, s.Revision, s.Bytes, s.LeftOut = result.Digest.String(), result.Revision, result.Bytes, result.LeftOut
 		s.PackingRules, s.FirstImage, s.Verified = int32(result.Rules), result.into.PinnedReference(result.Digest), result.Verified
+		s.SourceEndpoint = ""
+		if hub, at := modelHubOf(md); at != nil && result.Verified != "" { // otherwise only a record names this source
+			s.SourceEndpoint = hub.Endpoint(string(at.Endpoint))
+		}
 	}
 	return true
 }

@@ -3,6 +3,7 @@ package member
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -53,6 +54,9 @@ func (p *preloadNodes) forReplica(r *shoalv1alpha1.ModelReplica) []string {
 	return names
 }
 
+// sourceHash matches what a hub writes. No schema checks an annotation, and the tracker may refuse a whole set for other text.
+var sourceHash = regexp.MustCompile(`^[0-9a-f]{32}$`)
+
 // desiredSet returns the desired set for the tracker. It contains every ModelReplica, including those that no node
 // preloads: nodes may only read desired images through the region's mirrors, and a Pod on any node can ask for them. A
 // deleted ModelReplica stays in the set while Pods use it. A new one joins the set with its pull Secret. Of
@@ -77,6 +81,7 @@ func desiredSet(states []*replicaState, announced ...prefetch.Request) wire.Desi
 			model.Namespace, model.ObjectName, _ = strings.Cut(r.Name, ".")
 			model.Labels, _ = labels.ConvertSelectorToLabelsMap(text) // the hub's API server has checked them
 		}
+		model.Source = sourceHash.FindString(r.Annotations[shoalv1alpha1.SourceAnnotation])
 		model.Images, model.ImageLogins = s.images.references, s.images.logins
 		for _, host := range s.images.hosts {
 			if len(imageHosts) < maxImageHosts {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -12,6 +13,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -91,5 +93,19 @@ func BenchmarkDesiredSet(b *testing.B) {
 func TestNewReplicaAwaitsItsSecret(t *testing.T) {
 	if set := desiredSet([]*replicaState{{replica: replicaOf(nil), awaitsSecret: true}}); len(set.Models) > 0 {
 		t.Errorf("mirrors get %+v without a login", set.Models)
+	}
+}
+
+// TestSourceOfDesiredModel: only the hub's annotation counts, and only for the present image.
+func TestSourceOfDesiredModel(t *testing.T) {
+	source := hubcache.HuggingFace.Repository("", "a/b")
+	for annotation, want := range map[string]string{source: source, "": "", source + "\n": "", strings.Repeat(source, 9): ""} {
+		r := replicaOf(nil)
+		r.Annotations = map[string]string{shoalv1alpha1.SourceAnnotation: annotation}
+		r.Spec.HuggingFaceName, r.Spec.EarlierImages = "a/b", []string{"sha256:" + source + source}
+		models := desiredSet([]*replicaState{{replica: r}}).Models
+		if len(models) != 2 || models[0].Name != r.Name || models[0].Source != want || models[1].Source != "" {
+			t.Errorf("with %q: %+v", annotation, models)
+		}
 	}
 }

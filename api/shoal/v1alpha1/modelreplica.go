@@ -33,6 +33,11 @@ const SuccessorAnnotation = "shoal.dev/successor"
 // because clusters of 0.2.0 would then refuse every model with a label.
 const LabelsAnnotation = "shoal.dev/labels"
 
+// SourceAnnotation names the repository of a model hub from which the image was packed, as a hash. The shared endpoint
+// gives the image's files to the readers of that repository. It is no field, because clusters of earlier releases would
+// refuse it.
+const SourceAnnotation = "shoal.dev/source-repository"
+
 // ModelReplica is one version of a model in one cluster.
 //
 // Its name is NAMESPACE.NAME of the ModelDistribution on the hub. Names are unique, because the names of

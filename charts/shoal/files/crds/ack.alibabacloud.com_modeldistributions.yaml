@@ -1579,6 +1579,11 @@ spec:
                   The revision of the source: the commit of a model hub, the digest of an image, or a digest of the list of all
                   files with their sizes and checksums.
                 type: string
+              sourceEndpoint:
+                description: |-
+                  The endpoint of the model hub against which the packed files were verified. It stays when the spec gets another
+                  one. The shared endpoint takes files from the image only if it reads this endpoint.
+                type: string
               summary:
                 description: The columns of kubectl get.
                 properties:
