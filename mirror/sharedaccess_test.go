@@ -121,6 +121,26 @@ func TestSharedModelStopsBeingPublic(t *testing.T) {
 	}
 }
 
+// A proxy in front of the hub leads anonymous callers to its login page.
+func TestSharedLoginPageGrantsNothing(t *testing.T) {
+	r := newSharedRig(t, modelhubtest.Habits{})
+	for _, size := range []int{100, 100_000} { // with and without a Content-Length
+		page := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprint(w, "<html>", strings.Repeat(" ", size))
+		}))
+		t.Cleanup(page.Close)
+		r.failHub(func(req *http.Request) faults.Fault {
+			if strings.Contains(req.URL.Path, "/resolve/") && req.Header.Get("Authorization") == "" {
+				return faults.Fault{Status: http.StatusFound, Header: http.Header{"Location": {page.URL}}}
+			}
+			return faults.Fault{}
+		})
+		r.passMinute()
+		r.expectFile(weightsPath, weightsName, "Authorization", bearer)
+		r.expect(r.get(weightsPath), "<html>")
+	}
+}
+
 func TestSharedWrongRevisionHidesNothing(t *testing.T) {
 	r := newSharedRig(t, modelhubtest.Habits{})
 	r.expectModel()

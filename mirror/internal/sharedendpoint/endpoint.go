@@ -204,6 +204,9 @@ func (e *Endpoint) answer(w http.ResponseWriter, q *request) error {
 		if hubapi.WantsDetails(q.URL.Query()) {
 			return errForSource
 		}
+	case hubapi.Info, hubapi.Refs:
+		target, ask := e.documentOf(q)
+		_, _ = e.documents.join(target, "", q.deadline, ask) // beside the list; answerDocument gets the result
 	}
 	s, err := e.snapshotFor(q)
 	if err != nil {

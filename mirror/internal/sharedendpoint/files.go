@@ -85,7 +85,7 @@ func (d *download) listedSum() digest.Digest {
 // authorize asks the source for a byte of the file. The lists of gated models are public, and so are some of their files.
 func (e *Endpoint) authorize(d *download) (err error) {
 	d.hasRanges, d.grantedTo, err = e.probes.decide(d.request, d.repository+d.identity(), func(ctx context.Context, token string, _ bool) (bool, error) {
-		hasRanges, err := d.source.server.Probe(ctx, d.reader(d.snapshot.Commit, token), d.entry.Path)
+		hasRanges, err := d.source.server.Probe(ctx, d.reader(d.snapshot.Commit, token), d.entry)
 		if token == "" {
 			notePublic(e.public, d.repository, d.identity(), hasRanges, err)
 		}

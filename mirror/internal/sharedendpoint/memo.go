@@ -88,7 +88,7 @@ func (m *memo[T]) decide(q *request, what string, ask ask[T]) (value T, token st
 
 // get returns the answer for one token. The value is useless after an error.
 func (m *memo[T]) get(ctx context.Context, deadline time.Time, what, token string, ask ask[T]) (value T, err error) {
-	question, err := m.join(keyOf(what, token), deadline, func(ctx context.Context, last T) (T, error) { return ask(ctx, token, last) })
+	question, err := m.join(what, token, deadline, ask)
 	if err != nil {
 		return value, err
 	}
@@ -107,7 +107,8 @@ func (m *memo[T]) get(ctx context.Context, deadline time.Time, what, token strin
 }
 
 // join returns the question that is running or still counts, or else starts a new one.
-func (m *memo[T]) join(key memoKey, deadline time.Time, ask func(context.Context, T) (T, error)) (*question[T], error) {
+func (m *memo[T]) join(what, token string, deadline time.Time, ask ask[T]) (*question[T], error) {
+	key := keyOf(what, token)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	q := &question[T]{asked: m.cfg.Now(), overdue: deadline, done: make(chan struct{}), memory: questionMemory}
@@ -128,7 +129,7 @@ func (m *memo[T]) join(key memoKey, deadline time.Time, ask func(context.Context
 	started := m.cfg.Runner.Start(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, questionTime)
 		defer cancel()
-		value, err := ask(ctx, last)
+		value, err := ask(ctx, token, last)
 		m.end(key, q, value, err)
 	})
 	if !started {

@@ -124,16 +124,22 @@ func (e *Endpoint) savedSnapshot(q *request, revision string) *snapshot {
 
 var errNoDocument = errors.New("the source has not described the model")
 
-// answerDocument passes on how the source describes a model. During an outage, it describes the model from its files.
-func (e *Endpoint) answerDocument(w http.ResponseWriter, q *request, s *snapshot) error {
-	target := q.URL.RequestURI()
-	body, _, err := e.documents.decide(q, target, func(ctx context.Context, token string, _ []byte) ([]byte, error) {
+// documentOf returns the question by which the source describes the model.
+func (e *Endpoint) documentOf(q *request) (target string, _ ask[[]byte]) {
+	target = q.URL.RequestURI()
+	return target, func(ctx context.Context, token string, _ []byte) ([]byte, error) {
 		if err := e.listing.Acquire(ctx, 1); err != nil {
 			return nil, err
 		}
 		defer e.listing.Release(1)
 		return q.source.server.Get(ctx, q.reader(q.Revision, token), target)
-	})
+	}
+}
+
+// answerDocument passes that description on. During an outage, it describes the model from its files.
+func (e *Endpoint) answerDocument(w http.ResponseWriter, q *request, s *snapshot) error {
+	target, ask := e.documentOf(q)
+	body, _, err := e.documents.decide(q, target, ask)
 	switch {
 	case err == nil:
 		w.Header().Set("Content-Type", "application/json")

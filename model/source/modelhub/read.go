@@ -120,17 +120,10 @@ func (s *Source) OpenRange(ctx context.Context, path string, offset, n int64) (i
 // Probe requests the first byte of a file of a commit, and so shows whether the token may read it. The file must
 // not be empty. It needs no List.
 func (s *Source) Probe(ctx context.Context, commit, path string) error {
-	_, err := s.probe(ctx, commit, path)
-	return err
-}
-
-func (s *Source) probe(ctx context.Context, commit, path string) (hasRanges bool, err error) {
-	err = s.getFile(ctx, commit, path, "bytes=0-0", func(_ context.Context, answer *http.Response) error {
-		hasRanges = answer.StatusCode == http.StatusPartialContent
+	return s.getFile(ctx, commit, path, "bytes=0-0", func(_ context.Context, answer *http.Response) error {
 		_, err := io.ReadFull(answer.Body, make([]byte, 1))
 		return err
 	})
-	return hasRanges, err
 }
 
 // download is an open file.

@@ -8,8 +8,10 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 
 	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/stream/httprange"
 	"github.com/shoal-project/shoal/model/internal/choice"
 	"github.com/shoal-project/shoal/model/source"
 	"github.com/shoal-project/shoal/model/source/remote"
@@ -98,9 +100,20 @@ func (v *Server) Get(ctx context.Context, r Reader, target string) (body []byte,
 	return body, err
 }
 
-// Probe is Source.Probe for the commit r.Revision. It also reports whether the file is sent in ranges.
-func (v *Server) Probe(ctx context.Context, r Reader, path string) (hasRanges bool, err error) {
-	return v.askerOf(r).probe(ctx, r.Revision, path)
+// Probe requests the first byte of a file of the commit r.Revision, and reports whether the hub sends only that. An
+// answer counts only with the file's size, because a proxy may send its login page with status 200.
+func (v *Server) Probe(ctx context.Context, r Reader, e Entry) (hasRanges bool, err error) {
+	s := v.askerOf(r)
+	err = s.getFile(ctx, r.Revision, e.Path, "bytes=0-0", func(_ context.Context, answer *http.Response) error {
+		hasRanges = answer.StatusCode == http.StatusPartialContent
+		isPage := answer.ContentLength < 0 && strings.HasPrefix(answer.Header.Get("Content-Type"), "text/html")
+		if _, err := httprange.Check(answer, 0, e.Size); err != nil || isPage {
+			return &refusal{host: s.root.Host, status: answer.StatusCode, message: "it has sent something other than the file"}
+		}
+		_, err := io.ReadFull(answer.Body, make([]byte, 1))
+		return err
+	})
+	return hasRanges, err
 }
 
 // OpenRange returns n bytes of a file, when the first one has arrived. n must not be 0.
