@@ -254,13 +254,21 @@ pin-clients: $(CLIENT_ENVIRONMENTS:%=newest-clients/%) #: let make test-clients 
 	cp $(CLIENT_ENVIRONMENTS:%=$(CLIENTS)/%.txt) test/clients
 
 # Lets the libraries and vLLM use models in annotated Pods. With NEWEST=1, they have the newest versions on PyPI. It downloads
-# four models of huggingface.co: directly, and through Shoal. Needs what make e2e needs, micromamba and 10 GB.
+# four models of huggingface.co: directly, and through Shoal. It includes make test-endpoint-clients.
+# Needs what make e2e needs, micromamba and 10 GB.
 # make test-clients NEWEST=1 ARGS="-run TestClients/ModelScope"
-CLIENT_TEST = $(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_CLIENTS=$(CURDIR)/$(CLIENTS) \
+CLIENT_TEST = $(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_CLIENTS=$(CURDIR)/$(CLIENTS) SHOAL_LLAMA=$(CURDIR)/$(LLAMA) \
   SHOAL_EARLIER_HUB_LIBRARY=$(CURDIR)/$(EARLIER_HUB_LIBRARY) $(GOTEST) -timeout 90m -count 1 -v ./test/e2e
-.PHONY: test-clients e2e-published
-test-clients: bin/shoal tools $(EARLIER_HUB_LIBRARY)/installed $(CLIENT_ENVIRONMENTS:%=install-clients/%) #: test the annotation with libraries from PyPI
-	$(CLIENT_TEST) -run '^(TestClients|TestPublishedModels|TestVLLM)$$' $(ARGS)
+ALL_CLIENTS := $(EARLIER_HUB_LIBRARY)/installed $(LLAMA)/installed $(CLIENT_ENVIRONMENTS:%=install-clients/%)
+.PHONY: test-clients test-endpoint-clients e2e-published
+test-clients: bin/shoal tools $(ALL_CLIENTS) #: test the annotation and the shared endpoint with libraries from PyPI
+	$(CLIENT_TEST) -run '^(TestClients|TestPublishedModels|TestVLLM|TestEndpointClients.*)$$' $(ARGS)
+
+# Lets the libraries, vLLM and llama.cpp download through a mirror's shared endpoint. Needs micromamba and huggingface.co, but
+# no cluster and no root.
+# make test-endpoint-clients ARGS="-run TestEndpointClientsWithToken"
+test-endpoint-clients: bin/shoal $(ALL_CLIENTS) #: test the shared endpoint with real clients
+	$(CLIENT_TEST) -run '^TestEndpointClients' $(ARGS)
 
 # One part of make test-clients.
 e2e-published: bin/shoal tools $(EARLIER_HUB_LIBRARY)/installed install-clients/libraries #: test with published models from Hugging Face
