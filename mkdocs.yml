@@ -47,6 +47,7 @@ nav:
   - The first Pod: first-pod.md
   - Several teams and models: many-models.md
   - Stay online: online-pods.md
+  - Cache Hugging Face for notebooks and CI: shared-endpoint.md
   - Python libraries: libraries.md
   - Serving stacks: serving-stacks.md
   - Distribute a model: modeldistribution.md
