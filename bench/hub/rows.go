@@ -38,7 +38,7 @@ var (
 )
 
 var rows = []row{
-	{name: "crowd", what: "8 clients, cached", clients: 8, cached: true, targets: crowdGoals},
+	{name: "crowd", what: "8 clients, cached", clients: 8, cached: true, third: "static", targets: crowdGoals},
 	{name: "light", what: "the same with Go clients that only receive", clients: 8, cached: true, light: true, targets: crowdGoals},
 	{
 		name: "single", what: "one client, cached, beside Go's file server", clients: 1, cached: true,
