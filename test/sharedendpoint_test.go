@@ -133,19 +133,16 @@ func TestSharedEndpointWithStalledClients(t *testing.T) {
 }
 
 func TestSharedEndpointReadsNewCertificate(t *testing.T) {
-	tier.Slow(t)
 	t.Parallel()
 	f, next := newFarm(t, 1), tlstest.Valid(t)
 	f.start()
 	writeFile(t, f.cert.CertFile, next.CertPEM)
 	writeFile(t, f.cert.KeyFile, next.KeyPEM)
-	wait.Until(t, func() error {
-		conn, err := (&tls.Dialer{Config: &tls.Config{RootCAs: next.Pool()}}).DialContext(t.Context(), "tcp", f.mirror.Addr())
-		if err != nil {
-			return err
-		}
-		return conn.Close()
-	})
+	conn, err := (&tls.Dialer{Config: &tls.Config{RootCAs: next.Pool()}}).DialContext(wait.Context(t), "tcp", f.mirror.Addr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.Close()
 }
 
 func TestSharedEndpointWithWrongFlags(t *testing.T) {
@@ -153,7 +150,7 @@ func TestSharedEndpointWithWrongFlags(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "missing.pem")
 	for args, want := range map[string]string{
 		"--shared-endpoint-model Qwen/*":                                          "write hf://Qwen/*",
-		"--shared-endpoint-cert " + missing:                                       "need each other",
+		"--shared-endpoint-key " + missing:                                        "needs --shared-endpoint-cert",
 		"--shared-endpoint-cert " + missing + " --shared-endpoint-key " + missing: missing,
 		"--huggingface-endpoint https://me:hunter2@hub.example":                   "the endpoint is no address",
 	} {

@@ -1,7 +1,6 @@
 package registry
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -9,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"sync/atomic"
 	"time"
 
 	"oras.land/oras-go/v2/registry"
@@ -43,38 +41,12 @@ func (f TLSFiles) Load() (config *tls.Config, err error) {
 	if f.ClientCert == "" {
 		return config, nil
 	}
-	first, err := f.readClientCert()
+	current, err := userinput.FollowKeyPair("client", f.ClientCert, f.ClientKey)
 	if err != nil {
 		return nil, err
 	}
-	var last atomic.Pointer[tls.Certificate]
-	last.Store(first)
-	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		if renewed, err := f.readClientCert(); err == nil { // the two files do not change at the same moment
-			last.Store(renewed)
-		}
-		return last.Load(), nil
-	}
+	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return current(), nil }
 	return config, nil
-}
-
-func (f TLSFiles) readClientCert() (*tls.Certificate, error) {
-	cert, err := userinput.ReadFile(f.ClientCert, userinput.MaxSettings)
-	if err != nil {
-		return nil, fmt.Errorf("client certificate: %w", err)
-	}
-	key := cert
-	if f.ClientKey != "" {
-		if key, err = userinput.ReadFile(f.ClientKey, userinput.MaxSettings); err != nil {
-			return nil, fmt.Errorf("client key: %w", err)
-		}
-	}
-	pair, err := tls.X509KeyPair(cert, key)
-	if err != nil {
-		return nil, fmt.Errorf("client certificate %s with the key in %s: %w; name a certificate and its key, "+
-			"both in PEM and without a password", f.ClientCert, cmp.Or(f.ClientKey, f.ClientCert), err)
-	}
-	return &pair, nil
 }
 
 // TrustFile returns a TLS configuration that trusts the certificate authorities in a PEM file, in addition to those

@@ -8,14 +8,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/spf13/pflag"
 
 	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/transfer/patience"
+	"github.com/shoal-project/shoal/internal/userinput"
 	"github.com/shoal-project/shoal/mirror"
 )
 
@@ -31,7 +30,7 @@ func (f *sharedFlags) register(fl *pflag.FlagSet) {
 	fl.BoolVar(&f.enabled, "shared-endpoint", false, "cache Hugging Face and ModelScope for clients that name this mirror in HF_ENDPOINT or MODELSCOPE_ENDPOINT")
 	fl.StringVar(&f.listen, "shared-endpoint-listen", "127.0.0.1:7084", "IP:PORT of the shared endpoint; it serves everybody who can connect")
 	fl.StringVar(&f.cert, "shared-endpoint-cert", "", "file of the shared endpoint's certificate, which is read again when it changes (default: no TLS)")
-	fl.StringVar(&f.key, "shared-endpoint-key", "", "file of that certificate's key")
+	fl.StringVar(&f.key, "shared-endpoint-key", "", "file of that certificate's key (default: the file of the certificate)")
 	fl.BoolVar(&f.settings.PlainTokens, "shared-endpoint-plain-tokens", false, "let the shared endpoint accept tokens without TLS")
 	fl.StringArrayVar(&f.models, "shared-endpoint-model", []string{"hf://*", "modelscope://*"}, "pattern of the models that the shared endpoint serves, such as hf://Qwen/* (repeatable)")
 	fl.StringVar(&f.settings.HuggingFace, "huggingface-endpoint", "", "address at which the shared endpoint reads Hugging Face (default: the hub itself)")
@@ -61,35 +60,20 @@ func (f *sharedFlags) check() error {
 			return fmt.Errorf("--shared-endpoint-model %q matches no model: write hf://%[1]s or modelscope://%[1]s", pattern)
 		}
 	}
-	if (f.cert == "") != (f.key == "") {
-		return errors.New("--shared-endpoint-cert and --shared-endpoint-key need each other")
+	if f.cert == "" && f.key != "" {
+		return errors.New("--shared-endpoint-key needs --shared-endpoint-cert")
 	}
 	return nil
 }
-
-// reloadEvery is how often the certificate is read again.
-const reloadEvery = 10 * time.Second
 
 // serverTLS returns nil without a certificate.
 func (f *sharedFlags) serverTLS() (*tls.Config, error) {
 	if f.cert == "" {
 		return nil, nil //nolint:nilnil // plain HTTP
 	}
-	first, err := tls.LoadX509KeyPair(f.cert, f.key)
+	current, err := userinput.FollowKeyPair("server", f.cert, f.key)
 	if err != nil {
-		return nil, fmt.Errorf("--shared-endpoint-cert and --shared-endpoint-key have to be a certificate and its key, in PEM: %w", err)
+		return nil, fmt.Errorf("--shared-endpoint-cert: %w", err)
 	}
-	var mu sync.Mutex
-	current, read := &first, time.Now()
-	return &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-		mu.Lock()
-		defer mu.Unlock()
-		if time.Since(read) >= reloadEvery {
-			read = time.Now()
-			if next, err := tls.LoadX509KeyPair(f.cert, f.key); err == nil { // it fails while only one file is new
-				current = &next
-			}
-		}
-		return current, nil
-	}}, nil
+	return &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return current(), nil }}, nil
 }
