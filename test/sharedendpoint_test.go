@@ -68,7 +68,7 @@ func (f *farm) start(args ...string) {
 }
 
 // get returns when the header has arrived.
-func (f *farm) get(model string, from int) *http.Response {
+func (f *farm) get(model string, from int) (status int, body io.Reader) {
 	f.t.Helper()
 	req, _ := http.NewRequestWithContext(f.t.Context(), http.MethodGet, "https://"+f.mirror.Addr()+"/"+model+"/resolve/main/model.bin", nil)
 	req.Header.Set("Authorization", "Bearer "+modelhubtest.Token)
@@ -78,12 +78,13 @@ func (f *farm) get(model string, from int) *http.Response {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() { answer.Body.Close() })
-	return answer
+	return answer.StatusCode, answer.Body
 }
 
 func (f *farm) expectRest(has []byte) {
 	f.t.Helper()
-	rest, err := io.ReadAll(f.get("acme/big", len(has)).Body)
+	_, body := f.get("acme/big", len(has))
+	rest, err := io.ReadAll(body)
 	if !bytes.Equal(append(has, rest...), f.weights) {
 		f.t.Errorf("after %d bytes, the client has got %d, which are not the file: %v", len(has), len(rest), err)
 	}
@@ -94,12 +95,13 @@ func TestSharedEndpointIsKilled(t *testing.T) {
 	f := newFarm(t, 12<<20)
 	f.fault.Store(&faults.Fault{At: 6 << 20, Wait: t.Context().Done()})
 	f.start("--shared-endpoint-model", "hf://ACME/*@main")
-	body, has := f.get("acme/big", 0).Body, make([]byte, 4<<20)
+	_, body := f.get("acme/big", 0)
+	has := make([]byte, 4<<20)
 	if _, err := io.ReadFull(body, has); err != nil {
 		t.Fatal(err)
 	}
-	if other := f.get("other/big", 0); other.StatusCode != http.StatusForbidden {
-		t.Errorf("a model that is not allowed has the status %d", other.StatusCode)
+	if status, _ := f.get("other/big", 0); status != http.StatusForbidden {
+		t.Errorf("a model that is not allowed has the status %d", status)
 	}
 	f.mirror.Kill()
 	more, err := io.ReadAll(body)
@@ -120,7 +122,9 @@ func TestSharedEndpointWithStalledClients(t *testing.T) {
 			f := newFarm(t, 48<<20)
 			f.start(args...)
 			for range 200 {
-				f.get("acme/big", 0) //nolint:bodyclose // get does
+				if status, _ := f.get("acme/big", 0); status != http.StatusPartialContent {
+					t.Fatalf("a client has got the status %d", status)
+				}
 			}
 			f.expectRest(nil)
 			status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", f.mirror.Pid()))
