@@ -247,9 +247,9 @@ func TestEndpointClientsWithToken(t *testing.T) {
 func TestEndpointClientsShowRefusals(t *testing.T) {
 	c, hub := installedClients(t), imitationWith(t, modelhubtest.Config{}, nil)
 	mirror := startEndpointMirror(t, t.TempDir(), hub, "--shared-endpoint-model=hf://Acme/*")
-	// llama.cpp sends only tokens of the real length.
+	// llama.cpp logs the reason in another thread, and may exit before that has printed it (llama.cpp, pull 25504).
 	for reason, token := range map[string]string{"only over TLS": "hf_" + strings.Repeat("a", 34), "does not serve": ""} {
-		for _, client := range []realClient{c.earlier, c.present, c.transformers, c.llama} {
+		for _, client := range []realClient{c.earlier, c.present, c.transformers} {
 			err := client.try(t, t.TempDir(), append(mirror.variables(), "HF_TOKEN="+token)...)
 			chain := strings.Split(fmt.Sprint(err), "Traceback")
 			expectIn(t, chain[len(chain)-1], reason)
