@@ -20,6 +20,8 @@ const (
 	answerLife = time.Minute
 	// failureLife is how long a question is not repeated if it got no answer.
 	failureLife = 10 * time.Second
+	// tooLargeLife is the same for a list that is too long. Each try costs a hundred rate-limited requests.
+	tooLargeLife = time.Hour
 	// questionTime limits a question, and maxRunning the questions of a memo. They continue after their clients have left.
 	questionTime, maxRunning = 5 * time.Minute, 1024
 	// questionMemory is about how many bytes a question takes, besides its value.
@@ -31,10 +33,10 @@ var (
 	errBusy = errors.New("too many requests wait for the source")
 )
 
-// isOutage reports whether err says nothing about who may read what.
+// isOutage reports whether the source has given no answer, so that an older one may count.
 func isOutage(err error) bool {
 	isRefusal, _ := modelhub.IsRefusal(err)
-	return err != nil && !isRefusal
+	return err != nil && !isRefusal && !errors.Is(err, modelhub.ErrTooManyFiles)
 }
 
 // memo asks the source each question once for all who have the same token, and remembers the answers within a limit.
@@ -116,6 +118,8 @@ func (m *memo[T]) join(what, token string, deadline time.Time, ask ask[T]) (*que
 		life := answerLife
 		if isOutage(old.err) {
 			life = failureLife
+		} else if errors.Is(old.err, modelhub.ErrTooManyFiles) {
+			life = tooLargeLife
 		}
 		if !old.ended || q.asked.Sub(old.asked) < life {
 			return old, nil

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/mirror/internal/runner"
+	"github.com/shoal-project/shoal/model/source/modelhub"
 )
 
 func startMemo(t *testing.T, limit int) *memo[int] {
@@ -34,6 +35,27 @@ func TestMemoStaysWithinItsLimit(t *testing.T) {
 			if sum != m.used || sum > limit {
 				t.Fatalf("step %d: the answers take %d bytes, and %d are counted", i, sum, m.used)
 			}
+		}
+	})
+}
+
+// As an outage, a list that is too long would be read again and again, and an old commit would count for ever.
+func TestMemoRemembersListThatIsTooLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, now, asked := startMemo(t, 1<<20), time.Now(), 0
+		m.cfg.Now = func() time.Time { return now }
+		for range 61 {
+			_, err := m.get(t.Context(), time.Now().Add(time.Second), "list", "", func(context.Context, string, int) (int, error) {
+				asked++
+				return 0, fmt.Errorf("a/b: %w", modelhub.ErrTooManyFiles)
+			})
+			if err == nil || isOutage(err) {
+				t.Fatalf("the error is %v", err)
+			}
+			now = now.Add(time.Minute)
+		}
+		if asked != 2 {
+			t.Errorf("within 61 minutes, the source was asked %d times", asked)
 		}
 	})
 }

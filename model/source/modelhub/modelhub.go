@@ -256,7 +256,7 @@ func (l *listing) addEntry(f file, isFile bool) error {
 	}
 	if l.all++; l.isWhole {
 		if l.all > maxSnapshot {
-			return fmt.Errorf("%s has more than %d files", l.source, maxSnapshot)
+			return fmt.Errorf("%s: %w", l.source, ErrTooManyFiles)
 		}
 		return l.keep(f.path, f)
 	}

@@ -69,6 +69,9 @@ type Entry struct {
 // maxSnapshot limits the files of a Snapshot, and so its memory.
 const maxSnapshot = 100_000
 
+// ErrTooManyFiles means that a revision is too large for a Snapshot.
+var ErrTooManyFiles = errors.New("it has more than 100,000 files")
+
 // Snapshot lists a revision. It returns last if that still has the revision's commit. last may be nil.
 func (v *Server) Snapshot(ctx context.Context, r Reader, last *Snapshot) (*Snapshot, error) {
 	s := v.askerOf(r)
