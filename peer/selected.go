@@ -18,6 +18,7 @@ import (
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -75,7 +76,9 @@ func (s *selector) want(models []wire.DesiredModel) {
 	// Beyond the limit, a new model must not displace one that is in use.
 	slices.SortStableFunc(models, func(a, b wire.DesiredModel) int { return had[b.ObjectName] - had[a.ObjectName] })
 	s.answered, s.wanted, s.surplus = true, map[string]bool{}, max(0, len(models)-p.cfg.MaxSelected)
-	for _, m := range models[:len(models)-s.surplus] {
+	models = models[:len(models)-s.surplus]
+	s.byAge = newestFirst(models)
+	for _, m := range models {
 		target := s.Target + "#" + m.ObjectName + "#" + wire.ImageID(m.Reference)
 		v := p.volumes[target]
 		if v == nil {
@@ -141,7 +144,7 @@ func (s *selector) update(ctx context.Context, recheck bool) {
 	if ctx.Err() != nil {
 		return
 	}
-	if err := s.takeOut(parts, current); err != nil {
+	if err := s.takeOut(parts, current, waits); err != nil {
 		problems = append(problems, err.Error())
 	}
 	s.report(strings.Join(problems, "; "))
@@ -228,10 +231,9 @@ func (t *task) lastingFailure() error {
 }
 
 // takeOut hides the folders that are damaged or not wanted, and releases the parts that nobody reads any more. An earlier
-// version stays until its folder is current.
-func (s *selector) takeOut(parts []*volume, current map[string]bool) error {
+// version stays until its folder is current. waits means that a model is on its way.
+func (s *selector) takeOut(parts []*volume, current map[string]bool, waits bool) error {
 	p := s.peer
-	unwanted := func(folder string) bool { return s.answered && !s.wanted[folder] }
 	damaged := map[string]bool{}
 	for _, v := range parts {
 		if v.wasShown && v.outSince.IsZero() && !current[v.folder] &&
@@ -239,7 +241,16 @@ func (s *selector) takeOut(parts []*volume, current map[string]bool) error {
 			damaged[v.folder] = true
 		}
 	}
-	if err := s.folder.Hide(func(folder string) bool { return unwanted(folder) || damaged[folder] }); err != nil {
+	// The link moves first, so it never leads nowhere.
+	latest, linkErr := s.moveLatest(current, damaged, waits)
+	unwanted := func(folder string) bool { return s.answered && !s.wanted[folder] && folder != latest }
+	err := s.folder.Hide(func(name string) bool {
+		if name == store.LatestLink && s.folder.Latest() != "" {
+			return latest == ""
+		}
+		return unwanted(name) || damaged[name]
+	})
+	if err != nil {
 		return err
 	}
 	var over []string
@@ -252,7 +263,7 @@ func (s *selector) takeOut(parts []*volume, current map[string]bool) error {
 			v.outSince = p.now()
 		}
 	}
-	return errors.Join(s.folder.Sweep(p.now().Add(-readTime)), p.forgetVolumes(over...))
+	return errors.Join(linkErr, s.folder.Sweep(p.now().Add(-readTime)), p.forgetVolumes(over...))
 }
 
 // resolveBase fills in the commit of the base model. Admission cannot know it, because the model may not be packed yet.

@@ -40,6 +40,7 @@ type selector struct {
 	saved    bool            // the node's saved volumes are up to date
 	answered bool            // the tracker has answered in this run of the peer
 	wanted   map[string]bool // the names of the folders
+	byAge    []string        // those whose age is known, the newest first
 	surplus  int             // how many further models match
 }
 

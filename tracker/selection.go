@@ -66,7 +66,7 @@ func (d *desiredSet) selected(namespace, text string, selector selection.Selecto
 	var models []*shownModel
 	for i := range d.models {
 		if m := &d.models[i]; m.Namespace == namespace && selector.Matches(m.Labels) {
-			short := wire.DesiredModel{Name: m.Name, ObjectName: m.ObjectName, Reference: m.Reference}
+			short := wire.DesiredModel{Name: m.Name, ObjectName: m.ObjectName, ObjectCreated: m.ObjectCreated, Reference: m.Reference}
 			models = append(models, show(short))
 		}
 	}

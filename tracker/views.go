@@ -149,6 +149,6 @@ func (d *desiredSet) wholeView(who caller) []*shownModel {
 func withoutNodes(m wire.DesiredModel) wire.DesiredModel {
 	m.Nodes, m.Requested, m.AllNodes, m.NodeCount, m.Paused = nil, nil, false, 0, false
 	m.Namespace, m.ObjectName, m.Labels = "", "", nil // see getSelection
-	m.Created = 0
+	m.Created, m.ObjectCreated = 0, 0
 	return m
 }

@@ -286,6 +286,9 @@ type ClusterStatus struct {
 	// What is wrong or missing, and what to do.
 	// +optional
 	Message string `json:"message,omitempty"`
+	// Whether the cluster has found no Pod that names the model's claim. It looks only for checkpoints.
+	// +optional
+	ClaimUnused bool `json:"claimUnused,omitempty"`
 	// The nodes that should preload the model.
 	// +optional
 	Nodes NodesStatus `json:"nodes,omitzero"`

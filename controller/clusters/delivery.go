@@ -117,7 +117,7 @@ func (d *delivery) isFinished(r report) bool { return d.isAnswered(r) && r.repli
 func (d *delivery) view(r report) *shoalv1alpha1.ModelReplica {
 	if d.isAnswered(r) {
 		view := r.replica.DeepCopy()
-		for _, key := range []string{shoalv1alpha1.LabelsAnnotation, shoalv1alpha1.SourceAnnotation} { // clusters do not report them
+		for _, key := range shoalv1alpha1.DistributionAnnotations() { // clusters do not report them
 			if text := d.wanted.Annotations[key]; view != nil && text != "" {
 				metav1.SetMetaDataAnnotation(&view.ObjectMeta, key, text)
 			}

@@ -73,11 +73,10 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 	if o.home != "" {
 		r.Annotations = map[string]string{clusters.HomeAnnotation: o.home}
 	}
-	if len(md.Labels) > 0 {
-		metav1.SetMetaDataAnnotation(&r.ObjectMeta, shoalv1alpha1.LabelsAnnotation, labels.Set(md.Labels).String())
-	}
-	if source := repositoryOf(md); source != "" {
-		metav1.SetMetaDataAnnotation(&r.ObjectMeta, shoalv1alpha1.SourceAnnotation, source)
+	for key, text := range describeForReplica(md) {
+		if text != "" {
+			metav1.SetMetaDataAnnotation(&r.ObjectMeta, key, text)
+		}
 	}
 	// Mirrors do not know namespaces, so the hub decides who may use their roles.
 	switch roles := h.packer.Registries.Roles; {
@@ -99,6 +98,24 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 		}
 	}
 	return r
+}
+
+// describeForReplica returns the shoalv1alpha1.DistributionAnnotations of md. Some may be "".
+func describeForReplica(md *v1alpha1.ModelDistribution) map[string]string {
+	all := map[string]string{
+		shoalv1alpha1.LabelsAnnotation: labels.Set(md.Labels).String(),
+		shoalv1alpha1.SourceAnnotation: repositoryOf(md),
+	}
+	created, isCheckpoint := md.CheckpointTime()
+	if isCheckpoint {
+		all[v1alpha1.CheckpointAnnotation] = "true"
+	} else {
+		created = md.CreationTimestamp.Time
+	}
+	if len(md.Labels) > 0 {
+		all[shoalv1alpha1.CreatedAnnotation] = created.UTC().Format(time.RFC3339Nano)
+	}
+	return all
 }
 
 // modelHubOf returns the source of md, or nil if that is no model hub.
@@ -251,9 +268,10 @@ func (h *reconciler) observeChosenCluster(ctx context.Context, md *v1alpha1.Mode
 	}
 	i := choosePullRegistry(*o, cluster.Region, pullable)
 	if c.replica != nil && o.packed != "" && i >= 0 {
-		c.upToDate = equality.Semantic.DeepEqual(c.replica.Spec, h.desiredReplica(md, *o, o.locations[i]).Spec) &&
-			c.replica.Annotations[shoalv1alpha1.LabelsAnnotation] == labels.Set(md.Labels).String() &&
-			c.replica.Annotations[shoalv1alpha1.SourceAnnotation] == repositoryOf(md)
+		wanted := h.desiredReplica(md, *o, o.locations[i])
+		differs := func(key string) bool { return c.replica.Annotations[key] != wanted.Annotations[key] }
+		c.upToDate = equality.Semantic.DeepEqual(c.replica.Spec, wanted.Spec) &&
+			!slices.ContainsFunc(shoalv1alpha1.DistributionAnnotations(), differs)
 	} else {
 		c.upToDate = c.replica != nil && i < 0 // while its registry does not answer, the ModelReplica stays as it is
 	}

@@ -165,6 +165,7 @@ func describeClusters(o observed, status *v1alpha1.ModelDistributionStatus) {
 
 func describeCluster(c observedCluster, s *v1alpha1.ClusterStatus) {
 	s.Message, s.Unreachable = "", c.unreachable != nil
+	s.ClaimUnused = c.unreachable == nil && c.upToDate && c.replica != nil && c.replica.Status.ClaimUnused
 	switch {
 	case c.unreachable != nil: // the other fields keep their last values
 		s.Message = conditions.OneLine(c.unreachable)

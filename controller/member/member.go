@@ -117,7 +117,8 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	}
 	starting, errStarting := podview.New(mgr, "starting", startsWithVolume)
 	peers, errPeers := podview.New(mgr, "peers", isPeerIn(cfg.PeerNamespace))
-	err := errors.Join(errStarting, errPeers, podview.Index(mgr, claimIndex, claimsOf))
+	claiming, errClaiming := podview.New(mgr, "claiming", holdsClaim)
+	err := errors.Join(errStarting, errPeers, errClaiming, podview.Index(mgr, claimIndex, claimsOf))
 	if err != nil {
 		return err
 	}
@@ -164,6 +165,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		Watches(&corev1.Namespace{}, all, builder.OnlyMetadata, builder.WithPredicates(predicate.LabelChangedPredicate{})).
 		WatchesRawSource(peers.Changes(all)).
 		WatchesRawSource(starting.Changes(pods, predicate.NewPredicateFuncs(m.mayMountModel))).
+		WatchesRawSource(claiming.Changes(all, m.checkpointUsersChange())).
 		WatchesRawSource(source.Channel(m.region.changes, all)).
 		WatchesRawSource(source.Channel(m.region.podChanges, pods)).
 		// One reconciliation at the start, even without any ModelReplica: a new tracker waits for its first desired set.

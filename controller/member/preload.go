@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
@@ -80,6 +81,9 @@ func desiredSet(states []*replicaState, announced ...prefetch.Request) wire.Desi
 		if text := r.Annotations[shoalv1alpha1.LabelsAnnotation]; text != "" && r.DeletionTimestamp.IsZero() {
 			model.Namespace, model.ObjectName, _ = strings.Cut(r.Name, ".")
 			model.Labels, _ = labels.ConvertSelectorToLabelsMap(text) // the hub's API server has checked them
+			if created, err := time.Parse(time.RFC3339, r.Annotations[shoalv1alpha1.CreatedAnnotation]); err == nil {
+				model.ObjectCreated = created.UnixNano()
+			}
 		}
 		model.Source = sourceHash.FindString(r.Annotations[shoalv1alpha1.SourceAnnotation])
 		model.Images, model.ImageLogins = s.images.references, s.images.logins

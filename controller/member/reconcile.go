@@ -131,6 +131,9 @@ func (m *reconciler) replicaStates(ctx context.Context, objects *clusterObjects,
 		if err := s.readImages(ctx, m.client, m.cfg.Namespace); err != nil {
 			return nil, err
 		}
+		if s.claimUnused, err = m.isUnusedCheckpoint(ctx, r); err != nil {
+			return nil, err
+		}
 		states[i] = s
 	}
 	return states, nil

@@ -43,6 +43,8 @@ type replicaState struct {
 	plan        volumePlan
 	// users are the Pods that use deleted PVCs, or the PVCs of a deleted ModelReplica.
 	users []string
+	// claimUnused is the result of isUnusedCheckpoint.
+	claimUnused bool
 	// hasDriver means that at least one node has the CSI driver. driverRestarts means that none has it, but one had it
 	// less than driverRestartTime ago.
 	hasDriver, driverRestarts bool
@@ -78,7 +80,7 @@ func (s *replicaState) updateStatus() {
 		}
 	}
 	r.Status.Draft, r.Status.DraftProblem = s.describeDraft()
-	r.Status.EarlierImages = s.region.earlierUsers(r)
+	r.Status.EarlierImages, r.Status.ClaimUnused = s.region.earlierUsers(r), s.claimUnused
 	r.Status.Nodes.Preferred = s.preferred && s.webhookProblem == ""
 	s.setVolumesReady()
 	s.setImageReadable()

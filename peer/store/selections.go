@@ -103,6 +103,33 @@ func (s Selection) swapIn(next, at string) error {
 	return os.Rename(next, at)
 }
 
+// LatestLink is the name of the link to a selection's newest model.
+const LatestLink = "latest"
+
+// Latest returns the folder to which LatestLink leads, or "" if there is no such link.
+func (s Selection) Latest() string {
+	name, _ := os.Readlink(filepath.Join(s.Dir, LatestLink))
+	return name
+}
+
+// SetLatest lets LatestLink lead to a folder that is shown. prepare gets a new link before it is
+// visible. The old link stays until Sweep, because a reader may be following it.
+func (s Selection) SetLatest(name string, prepare func(link string)) error {
+	if s.Latest() == name {
+		return nil
+	}
+	next := s.newAside()
+	if err := os.Symlink(name, next); err != nil {
+		return err
+	}
+	prepare(next)
+	at := filepath.Join(s.Dir, LatestLink)
+	if exchange(next, at) == nil {
+		return nil
+	}
+	return os.Rename(next, at) // it is the first link, or the file system cannot exchange
+}
+
 // Hide takes out the models whose names match. Their folders stay whole until Sweep.
 func (s Selection) Hide(matches func(name string) bool) error {
 	return removeEntries(s.Dir, s.moveAside, matches)

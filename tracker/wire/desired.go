@@ -30,6 +30,8 @@ type DesiredModel struct {
 	Namespace  string            `json:"namespace,omitempty"`
 	ObjectName string            `json:"objectName,omitempty"`
 	Labels     map[string]string `json:"labels,omitempty"`
+	// ObjectCreated is when that object was created, in Unix nanoseconds. It is 0 if that is not known.
+	ObjectCreated int64 `json:"objectCreated,omitempty"`
 	// Created is when the model was created, in Unix seconds. Beyond its limit, the tracker refuses
 	// the newest models.
 	Created int64 `json:"created,omitempty"`

@@ -38,6 +38,15 @@ const LabelsAnnotation = "shoal.dev/labels"
 // refuse it.
 const SourceAnnotation = "shoal.dev/source-repository"
 
+// CreatedAnnotation is when a ModelDistribution with labels was created, in RFC 3339. The link "latest" of a volume
+// leads to the newest one. The ModelReplica's own time depends on when its cluster could be reached.
+const CreatedAnnotation = "shoal.dev/created"
+
+// DistributionAnnotations returns the keys of the annotations that describe the ModelDistribution.
+func DistributionAnnotations() []string {
+	return []string{LabelsAnnotation, SourceAnnotation, CreatedAnnotation, v1alpha1.CheckpointAnnotation}
+}
+
 // ModelReplica is one version of a model in one cluster.
 //
 // Its name is NAMESPACE.NAME of the ModelDistribution on the hub. Names are unique, because the names of
@@ -173,6 +182,9 @@ type ModelReplicaStatus struct {
 	// Whether a node is downloading the model. Meanwhile, copies to registries that no cluster needs have to wait.
 	// +optional
 	Downloading bool `json:"downloading,omitempty"`
+	// Whether the cluster has found no Pod that names one of the PVCs and has not ended. It looks only for checkpoints.
+	// +optional
+	ClaimUnused bool `json:"claimUnused,omitempty"`
 	// What has become of the draft that spec.reference names. It is empty until the cluster has looked for a node.
 	// +optional
 	Draft DraftState `json:"draft,omitempty"`

@@ -27,6 +27,9 @@ func watch(dir string) error {
 		listed := time.Now()
 		var folders []*os.Root
 		for _, e := range entries {
+			if !e.IsDir() { // the link latest
+				continue
+			}
 			if folder, err := os.OpenRoot(filepath.Join(dir, e.Name())); err == nil {
 				folders = append(folders, folder)
 			} else if !errors.Is(err, fs.ErrNotExist) {

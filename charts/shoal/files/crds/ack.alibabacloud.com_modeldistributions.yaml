@@ -1180,6 +1180,10 @@ spec:
                 items:
                   description: ClusterStatus is the state of one cluster.
                   properties:
+                    claimUnused:
+                      description: Whether the cluster has found no Pod that names
+                        the model's claim. It looks only for checkpoints.
+                      type: boolean
                     message:
                       description: What is wrong or missing, and what to do.
                       type: string

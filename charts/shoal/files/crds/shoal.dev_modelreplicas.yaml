@@ -405,6 +405,10 @@ spec:
               The current state. The cluster writes it.
               Its default keeps Helm and Flux from taking a new object for ready.
             properties:
+              claimUnused:
+                description: Whether the cluster has found no Pod that names one of
+                  the PVCs and has not ended. It looks only for checkpoints.
+                type: boolean
               conditions:
                 description: VolumesReady, ImageReadable, Preloaded, Ready, Healthy,
                   Signed and Stalled.
