@@ -3,9 +3,7 @@ package distribution
 import (
 	"context"
 	"fmt"
-	"net"
 	"strings"
-	"syscall"
 
 	authorizationv1 "k8s.io/api/authorization/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -13,7 +11,6 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/portforward"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
 )
@@ -25,19 +22,13 @@ func (r *distribution) connect(ctx context.Context, to *v1alpha1.UploadStatus) (
 	if err := r.checkMayConnect(ctx, to.Namespace); err != nil {
 		return nil, err
 	}
-	tunnel, err := portforward.New(r.config, to.Namespace, builtin.Pod, builtin.Port)
+	config := certs.AnonymousClient(func() ([]byte, error) { return []byte(to.Authorities), nil }, certs.Registry)
+	dial, err := r.routeTo(ctx, to.Namespace, config)
 	if err != nil {
 		return nil, err
 	}
 	return &builtin.Client{
-		Dial: func(ctx context.Context) (net.Conn, error) {
-			conn, err := tunnel.Dial(ctx)
-			if err != nil && ctx.Err() == nil { // usually the Pod restarts
-				err = fmt.Errorf("%w: %s", syscall.ECONNREFUSED, err.Error())
-			}
-			return conn, err
-		},
-		TLS: certs.AnonymousClient(func() ([]byte, error) { return []byte(to.Authorities), nil }, certs.Registry),
+		Dial: dial, TLS: config,
 		Login: func(context.Context, string) (auth.Credential, error) {
 			return auth.Credential{Username: builtin.UploadUser(r.is.namespace, r.is.name), Password: r.password}, nil
 		},
