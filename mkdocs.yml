@@ -61,6 +61,7 @@ nav:
   - Engine images: engine-images.md
   - Compile caches: compile-caches.md
   - Adapters: adapters.md
+  - Checkpoints: checkpoints.md
   - Push and copy models: push.md
   - Run a region: region.md
 - Platform:

@@ -144,7 +144,7 @@ bench-scale: bin/shoal tools #: measure thousands of nodes and models
 
 # Measure a server and a pull on a busy node (as root), and Pods on a test cluster (as make e2e).
 # make bench-busy BENCH=Serving, or Preload
-# make bench-cluster BENCH=StartTimes, or BusyNode, FirstPod, HubMemory, Admission, LateModel, ImageBesideModel, Adapter, EndpointStart
+# make bench-cluster BENCH=StartTimes, or BusyNode, FirstPod, HubMemory, Admission, LateModel, ImageBesideModel, Adapter, Checkpoint, EndpointStart
 BENCH ?= .
 GOBENCH = go test -run '^$$' -bench '$(BENCH)' -benchtime 1x -timeout 240m -v
 .PHONY: bench-busy bench-cluster

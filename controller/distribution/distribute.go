@@ -34,6 +34,8 @@ type DistributeOptions struct {
 	Object *v1alpha1.ModelDistribution
 	// Upload sends the model's files to the built-in registry. It is nil if the hub reads them itself.
 	Upload UploadFunc
+	// Keep makes the object a checkpoint, and is how many checkpoints of its model stay. 0: it is none.
+	Keep int
 	// Timeout limits the whole call. 0: no limit.
 	Timeout time.Duration
 	// Out gets the volume for a Pod, and Progress all other text.
@@ -88,7 +90,10 @@ func (r *distribution) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.printVolume(ready)
+	if err := r.printVolume(ready); err != nil || r.Keep == 0 {
+		return err
+	}
+	return r.deleteSurplus(ctx)
 }
 
 // Manifest returns a ModelDistribution as YAML, without the fields that only the API server sets.
@@ -134,9 +139,16 @@ func (r *distribution) createObject(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	annotations := map[string]string{}
 	if r.Upload != nil { // from the start, or the hub would take an image that a deleted object has left
-		o.SetAnnotations(map[string]string{builtin.UploadAnnotation: builtin.KeyOf(r.password)})
+		annotations[builtin.UploadAnnotation] = builtin.KeyOf(r.password)
 	}
+	if r.Keep > 0 {
+		if err := r.markAsCheckpoint(ctx, annotations); err != nil {
+			return err
+		}
+	}
+	o.SetAnnotations(annotations)
 	options := metav1.ApplyOptions{FieldManager: distributeManager, Force: true}
 	if o, err = r.distributions.Namespace(r.is.namespace).Apply(ctx, r.is.name, o, options); err != nil {
 		return explainRefusal(err)
@@ -182,6 +194,9 @@ func (r *distribution) useExisting(ctx context.Context, existing *v1alpha1.Model
 			has.ModelName, has.ModelVersion, sourceText(&has.ModelSource))
 	}
 	fmt.Fprintf(r.Progress, "modeldistribution %s/%s exists, and keeps its spec: change that with kubectl edit\n", r.is.namespace, r.is.name)
+	if _, isCheckpoint := existing.CheckpointTime(); r.Keep > 0 && !isCheckpoint {
+		fmt.Fprintln(r.Progress, "note: it is no checkpoint, so --keep neither counts nor deletes it")
+	}
 	added := metav1.ObjectMeta{Labels: r.Object.Labels}
 	if r.Upload != nil {
 		added.Annotations = map[string]string{builtin.UploadAnnotation: builtin.KeyOf(r.password)}

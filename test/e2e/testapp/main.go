@@ -4,6 +4,7 @@
 //	testapp digests DIR      prints the digest and the path of every file in DIR
 //	testapp reread DIR       the same, and then reads them again and again; it fails if a file changes or cannot be read
 //	testapp watch DIR        reads the adapters in DIR all the time; it fails if one is not whole
+//	testapp latest DIR       follows the link latest in DIR; it fails if that leads to no whole checkpoint
 //	testapp get URL...       prints the status and the body of each answer
 //	testapp fetch DIR URL... downloads files into DIR
 //	testapp times DIR        prints when it began, had the first byte of a file in DIR, and had read all of them
@@ -51,6 +52,8 @@ func run(args []string) error {
 		return reread(args[1])
 	case len(args) == 2 && args[0] == "watch":
 		return watch(args[1])
+	case len(args) == 2 && args[0] == "latest":
+		return followLatest(args[1])
 	case len(args) > 1 && args[0] == "get":
 		return get(args[1:])
 	case len(args) > 2 && args[0] == "fetch":
@@ -66,7 +69,7 @@ func run(args []string) error {
 	case len(args) == 2 && args[0] == "take":
 		return take(args[1])
 	}
-	return errors.New("usage: testapp serve | digests DIR | reread DIR | watch DIR | get URL... | fetch DIR URL... | times DIR | speed DIR | spin | burst | take BYTES")
+	return errors.New("usage: testapp serve | digests DIR | reread DIR | watch DIR | latest DIR | get URL... | fetch DIR URL... | times DIR | speed DIR | spin | burst | take BYTES")
 }
 
 func spin() error {
