@@ -18,7 +18,7 @@ import (
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
-const shellImage = "docker.io/library/busybox:1.37"
+const busyboxImage = "docker.io/library/busybox:1.37"
 
 // newTrainingCluster returns a cluster with Shoal, two nodes, and a stand-in for the guide's image.
 func newTrainingCluster(t testing.TB) *installation {
@@ -30,7 +30,7 @@ func newTrainingCluster(t testing.TB) *installation {
 	}
 	i.prepare()
 	importReader(t, c.Nodes...)
-	importPrograms(t, shellImage, programs, nil, c.Nodes...)
+	importPrograms(t, busyboxImage, programs, nil, c.Nodes...)
 	i.install(map[string]any{})
 	return i
 }
@@ -179,7 +179,7 @@ func BenchmarkCheckpoint(b *testing.B) {
 	registry := services.registry(b, "plain", registryserver.Config{}).Addr().String()
 	i.run("kubectl", "create", "rolebinding", "trainer", "--clusterrole=shoal-model-editor", "--serviceaccount=default:default")
 	data := b.TempDir()
-	trainer := appPod("trainer", shellImage, i.cluster.Nodes[0].Name, "-c", "sleep 36000")
+	trainer := appPod("trainer", busyboxImage, i.cluster.Nodes[0].Name, "-c", "sleep 36000")
 	program := &corev1.CSIVolumeSource{Driver: "csi.shoal.dev", ReadOnly: new(true), VolumeAttributes: map[string]string{"program": "true"}}
 	trainer.Spec.Volumes = []corev1.Volume{
 		{Name: "shoal", VolumeSource: corev1.VolumeSource{CSI: program}},

@@ -89,7 +89,7 @@ func (s *sample) folder(t testing.TB, name string) string {
 // importBusybox imports a stand-in for the image of the README's Pods.
 func importBusybox(t testing.TB, nodes ...*cluster.Node) {
 	t.Helper()
-	importPrograms(t, "docker.io/library/busybox:1.37", cluster.Files{"/bin/find": "/usr/bin/find", "/bin/sha256sum": "/usr/bin/sha256sum"}, nil, nodes...)
+	importPrograms(t, busyboxImage, cluster.Files{"/bin/find": "/usr/bin/find", "/bin/sha256sum": "/usr/bin/sha256sum"}, nil, nodes...)
 }
 
 // TestFirstModel runs the commands of the README in a cluster without a StorageClass, for a model on a hub and for a
