@@ -175,7 +175,7 @@ func (i *installation) testWhatKeepSpares() {
 // another node sees the checkpoint. In turns with that, the same Pod pushes the same files to a
 // distribution registry on this machine's disk, without TLS.
 func BenchmarkCheckpoint(b *testing.B) {
-	i, services := newTrainingCluster(b), &sample{reach: map[string]string{}}
+	i, services := newTrainingCluster(b), &sample{reach: map[string]string{}, registryDir: map[string]string{}}
 	registry := services.registry(b, "plain", registryserver.Config{}).Addr().String()
 	i.run("kubectl", "create", "rolebinding", "trainer", "--clusterrole=shoal-model-editor", "--serviceaccount=default:default")
 	data := b.TempDir()
