@@ -18,8 +18,8 @@ import (
 )
 
 // Pin prints a ModelDistribution as YAML, with a source that names the packed revision.
-func (c *Client) Pin(ctx context.Context, name string, out io.Writer) error {
-	d, err := c.get(ctx, selection{c.namespace, name})
+func (c *Client) Pin(ctx context.Context, what string, out io.Writer) error {
+	d, err := c.FindOne(ctx, what)
 	if err != nil {
 		return err
 	}

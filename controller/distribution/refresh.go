@@ -14,7 +14,6 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/record"
-	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/kube/podmodels"
@@ -62,24 +61,20 @@ func (c *Client) requestRefresh(ctx context.Context, what string, undo bool, out
 }
 
 func chooseToRefresh(all []*v1alpha1.ModelDistribution, what string) ([]*v1alpha1.ModelDistribution, error) {
-	models, err := modeluse.Parse(what)
-	if err != nil && strings.Contains(what, "/") {
+	q, err := parseQuery(what)
+	if err != nil {
 		return nil, err
 	}
-	// The models of one source move together, whichever files they choose.
-	origins := map[string]bool{}
-	for _, m := range models {
-		origins[sources.Origin(new(m.Spec("", "").ModelSource))] = true
-	}
 	all = slices.DeleteFunc(all, func(d *v1alpha1.ModelDistribution) bool { return !modeluse.IsGenerated(d) })
-	named := slices.IndexFunc(all, func(d *v1alpha1.ModelDistribution) bool { return d.Name == what })
-	if named >= 0 {
-		if isPinned(all[named]) { // only its packing rules can change
-			all, named = all[named:named+1], 0
+	// The models of one source move together, whichever files they choose.
+	q.same = sameOrigin
+	if named := q.filter(all); isName(what) && len(named) == 1 {
+		q.sources = append(q.sources, &named[0].Spec.ModelSource)
+		if isPinned(named[0]) { // only its packing rules can change
+			all = named
 		}
-		origins[sources.Origin(&all[named].Spec.ModelSource)] = true
 	}
-	all = slices.DeleteFunc(all, func(d *v1alpha1.ModelDistribution) bool { return !origins[sources.Origin(&d.Spec.ModelSource)] })
+	all = q.filter(all)
 	if len(all) == 0 {
 		return nil, fmt.Errorf("no Pod has named %s in this namespace: check --namespace, and see the models with shoal status", what)
 	}

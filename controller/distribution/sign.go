@@ -23,7 +23,7 @@ import (
 
 // SignOptions are the options of Sign.
 type SignOptions struct {
-	// Name is that of the ModelDistribution.
+	// Name stands for one ModelDistribution: see Client.Find.
 	Name string
 	// Verify runs `cosign verify` instead of `cosign sign`.
 	Verify bool
@@ -50,11 +50,11 @@ func (c *Client) Sign(ctx context.Context, opts SignOptions) error {
 	if err != nil {
 		return fmt.Errorf("install cosign (github.com/sigstore/cosign): %w", err)
 	}
-	is := selection{c.namespace, opts.Name}
-	md, err := c.get(ctx, is)
+	md, err := c.FindOne(ctx, opts.Name)
 	if err != nil {
 		return err
 	}
+	is := selection{md.Namespace, md.Name}
 	s := &signing{SignOptions: opts, program: program, login: &distribution{
 		Client: c, DistributeOptions: DistributeOptions{Progress: opts.Progress}, is: is, password: rand.Text(),
 	}}

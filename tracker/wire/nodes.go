@@ -1,6 +1,6 @@
 package wire
 
-// NodesReply says which node of a cluster has which model. It is for people: for the web page, shoal status --nodes and
+// NodesReply says which node of a cluster has which model. It is for people: for the web page, shoal status and
 // shoal doctor.
 type NodesReply struct {
 	// Version is the release of the tracker.
@@ -23,11 +23,27 @@ type ModelUse struct {
 	Reference string `json:"reference"`
 	// Bytes is the size of its layers. It is 0 until a node has read the manifest.
 	Bytes int64 `json:"bytes,omitempty"`
-	// Pods and WaitingPods are the sums of ModelProgress.Pods and ModelProgress.WaitingPods.
+	// Pods and WaitingPods are the sums of the nodes that are not silent.
 	Pods        int32 `json:"pods,omitempty"`
 	WaitingPods int32 `json:"waitingPods,omitempty"`
+	// LastUsed is the last time at which a node knows of a Pod, in Unix seconds, or 0.
+	LastUsed int64 `json:"lastUsed,omitempty"`
+	Received
 	// MirrorError is why no mirror can read the image.
 	MirrorError string `json:"mirrorError,omitempty"`
+}
+
+// Received has the sums of ModelProgress.RegistryBytes and ModelProgress.PeerBytes, for copies that
+// arrive or are complete. A node counts from its peer's start, and only for models that it needs.
+type Received struct {
+	RegistryBytes int64 `json:"registryBytes,omitempty"`
+	PeerBytes     int64 `json:"peerBytes,omitempty"`
+}
+
+// Add adds more to r.
+func (r *Received) Add(more Received) {
+	r.RegistryBytes += more.RegistryBytes
+	r.PeerBytes += more.PeerBytes
 }
 
 // NodeState is the last report of a node or mirror in a short form.
@@ -43,6 +59,11 @@ type NodeState struct {
 	Places string `json:"places,omitempty"`
 	// Transfers describe the models that arrive or have failed. See MaxTransfers.
 	Transfers []Transfer `json:"transfers,omitempty"`
+	// Uses describe the models that Pods use or have used, the largest first. MoreUses means that some
+	// are left out: see MaxNodeUses.
+	Uses     []NodeUse `json:"uses,omitempty"`
+	MoreUses bool      `json:"moreUses,omitempty"`
+	Received
 	// Flows describe the models that a mirror moves.
 	Flows []MirrorFlow `json:"flows,omitempty"`
 }
@@ -60,6 +81,18 @@ const (
 	PlaceFailed   Place = 'F'
 	PlaceUnknown  Place = '?' // the node has or should have the model, and has stopped reporting
 )
+
+// MaxNodeUses is the maximum number of NodeUses in a NodesReply. Each node gets an equal share, but at least two.
+const MaxNodeUses = 20_000
+
+// NodeUse is the Use of a model that is on a node.
+type NodeUse struct {
+	// Model is an index into NodesReply.Models.
+	Model int   `json:"model"`
+	Pods  int32 `json:"pods,omitempty"`
+	// LastUsed is as in ModelUse.
+	LastUsed int64 `json:"lastUsed,omitempty"`
+}
 
 // MaxTransfers is the maximum number of Transfers in a NodesReply. Each node gets an equal share, but at least two.
 const MaxTransfers = 10_000
@@ -83,6 +116,8 @@ type Transfer struct {
 type Disk struct {
 	Size int64 `json:"size"`
 	Free int64 `json:"free"`
+	// Stored is what Shoal has there, or 0 if it is not known. A layer counts once, however many models have it.
+	Stored int64 `json:"stored,omitempty"`
 	// Room is how much more the node can store. The reserve of --keep-free and the rest of current transfers are subtracted,
 	// and models that the node may remove are added. It is negative if the node is over its limits.
 	Room int64 `json:"room"`

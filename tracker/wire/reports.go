@@ -11,6 +11,16 @@ type Sender struct {
 	Zone string `json:"zone,omitempty"`
 }
 
+// Use says how the Pods of one node use a model, whichever of its images they have. Pods with an
+// image volume or an inline volume do not count.
+type Use struct {
+	Model string `json:"model"`
+	// Pods have the model mounted now.
+	Pods int32 `json:"pods,omitempty"`
+	// Ended is when the last Pod released it, in Unix seconds. It is 0 while there are Pods.
+	Ended int64 `json:"ended,omitempty"`
+}
+
 // ProgressReply answers a Progress that has a Sender. Trackers of earlier releases send none.
 type ProgressReply struct {
 	// Now is the time of the tracker's clock.

@@ -17,6 +17,8 @@ type Progress struct {
 	// No Pod uses them, and the node does not preload them. A whole draft is listed even if it is in Models:
 	// other models may have its reference, and the controller reads its files (DraftsPath).
 	Unused []string `json:"unused,omitempty"`
+	// Uses are the cluster's models that Pods on the node have mounted, now or earlier, sorted by name.
+	Uses []Use `json:"uses,omitempty"`
 	// Problems concern the node itself, or Pods on it.
 	Problems []Problem `json:"problems,omitempty"`
 	// Waits are the downloads for which Pods on the node wait.

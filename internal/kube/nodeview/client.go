@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// Path is the route of a Server. With ?own=true, a hub leaves out its members.
+	// Path is the route of a Server. With ?own=true, a hub leaves out its members. With ?glance=true, it
+	// waits for each cluster only for GlanceWait.
 	Path = "/v1/nodes"
 	// service is the controller's Service, as the proxy of the API server names it. forwarder leads to the same port,
 	// and exists only where the API server cannot reach Pods.
@@ -57,15 +58,29 @@ func NewClient(config *rest.Config, namespace string) (*Client, error) {
 }
 
 // Fleet returns the nodes of the cluster and, on a hub, those of its members. Errors say what to do.
-func (c *Client) Fleet(ctx context.Context) (Fleet, error) { return c.get(ctx, false, maxFleet) }
+func (c *Client) Fleet(ctx context.Context) (Fleet, error) { return c.get(ctx, scope{}, maxFleet) }
 
-// get leaves out the members of a hub if own is true.
-func (c *Client) get(ctx context.Context, own bool, limit int64) (Fleet, error) {
+// Glance is Fleet for commands that have more to show than nodes. It returns within seconds. A cluster
+// that answers later has an Error.
+func (c *Client) Glance(ctx context.Context) (Fleet, error) {
+	ctx, cancel := context.WithTimeout(ctx, glanceTimeout)
+	defer cancel()
+	fleet, err := c.get(ctx, scope{glance: true}, maxFleet)
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("the controller has not listed the nodes within %s: run shoal doctor", glanceTimeout)
+	}
+	return fleet, err
+}
+
+// scope has the parameters of Path.
+type scope struct{ own, glance bool }
+
+func (c *Client) get(ctx context.Context, s scope, limit int64) (Fleet, error) {
 	token, err := c.currentToken(ctx)
 	if err != nil {
 		return Fleet{}, c.explain(err)
 	}
-	body, err := c.open(ctx, token, own)
+	body, err := c.open(ctx, token, s)
 	if err != nil {
 		if apierrors.IsUnauthorized(err) {
 			c.forgetToken() // Shoal may have been installed again
@@ -81,10 +96,11 @@ func (c *Client) get(ctx context.Context, own bool, limit int64) (Fleet, error) 
 }
 
 // open tries the forwarder first. A missing Service is refused at once, but a blocked Pod only after a timeout.
-func (c *Client) open(ctx context.Context, token string, own bool) (io.ReadCloser, error) {
+func (c *Client) open(ctx context.Context, token string, s scope) (io.ReadCloser, error) {
 	through := func(name string) (io.ReadCloser, error) {
 		return c.core.RESTClient().Get().Namespace(c.namespace).Resource("services").Name(name).SubResource("proxy").
-			Suffix(Path).SetHeader(TokenHeader, token).Param("own", strconv.FormatBool(own)).MaxRetries(0).Stream(ctx)
+			Suffix(Path).SetHeader(TokenHeader, token).
+			Param("own", strconv.FormatBool(s.own)).Param("glance", strconv.FormatBool(s.glance)).MaxRetries(0).Stream(ctx)
 	}
 	if !c.noForwarder.Load() {
 		body, err := through(forwarder)

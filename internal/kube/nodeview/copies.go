@@ -52,6 +52,8 @@ func StateOf(p wire.Place) string {
 	return "unknown"
 }
 
+func isComplete(p wire.Place) bool { return p == wire.PlaceMemory || p == wire.PlaceDisk }
+
 // Silence is the message about a node that has stopped reporting.
 const Silence = "its peer has stopped reporting: check the node, and its Pod of the DaemonSet shoal-peer"
 
@@ -62,24 +64,28 @@ func (c *Cluster) Copies(keep func(model string, place wire.Place) bool) []Copy 
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
 		for k, m := range c.Models {
-			place := wire.Place(n.Places[k])
-			if place == wire.PlaceNone || !keep(m.Name, place) {
-				continue
+			if place := wire.Place(n.Places[k]); place != wire.PlaceNone && keep(m.Name, place) {
+				all = append(all, c.copyOn(n, k, holders[k]))
 			}
-			one := Copy{Cluster: c.Name, Node: n.Name, Model: m.Name, State: StateOf(place), Place: place}
-			switch place {
-			case wire.PlaceMemory, wire.PlaceDisk:
-				one.Bytes, one.Total = m.Bytes, m.Bytes
-			case wire.PlaceUnknown:
-				one.Message = Silence
-			}
-			if at := slices.IndexFunc(n.Transfers, func(t wire.Transfer) bool { return t.Model == k }); at >= 0 {
-				one.addTransfer(n.Transfers[at], holders[k], n.Throttled)
-			}
-			all = append(all, one)
 		}
 	}
 	return all
+}
+
+// copyOn returns model k on a node. holders is its result of countHolders.
+func (c *Cluster) copyOn(n *wire.NodeState, k, holders int) Copy {
+	m, place := c.Models[k], wire.Place(n.Places[k])
+	one := Copy{Cluster: c.Name, Node: n.Name, Model: m.Name, State: StateOf(place), Place: place}
+	switch place {
+	case wire.PlaceMemory, wire.PlaceDisk:
+		one.Bytes, one.Total = m.Bytes, m.Bytes
+	case wire.PlaceUnknown:
+		one.Message = Silence
+	}
+	if at := slices.IndexFunc(n.Transfers, func(t wire.Transfer) bool { return t.Model == k }); at >= 0 {
+		one.addTransfer(n.Transfers[at], holders, n.Throttled)
+	}
+	return one
 }
 
 // countHolders returns for each model how many nodes have all or a part of it.
@@ -87,7 +93,7 @@ func (c *Cluster) countHolders() []int {
 	holders := make([]int, len(c.Models))
 	for i := range c.Nodes {
 		for k, place := range []wire.Place(c.Nodes[i].Places) {
-			if place == wire.PlaceMemory || place == wire.PlaceDisk {
+			if isComplete(place) {
 				holders[k]++
 			}
 		}

@@ -1,4 +1,4 @@
-// Package nodeview brings the tracker's list of nodes and their models to people. shoal dashboard, shoal status --nodes
+// Package nodeview brings the tracker's list of nodes and their models to people. shoal dashboard, shoal status
 // and shoal doctor read it with a Client, and the controller runs the Server of its package nodeserver:
 //
 //	Client ──▶ API server (proxy) ──▶ Server ──▶ tracker
@@ -60,10 +60,10 @@ func check(reply *wire.NodesReply) error {
 		if len(n.Places) != len(reply.Models) {
 			return fmt.Errorf("node %.100q has %d places for %d models", n.Name, len(n.Places), len(reply.Models))
 		}
-		for _, t := range n.Transfers {
-			if t.Model < 0 || t.Model >= len(reply.Models) {
-				return fmt.Errorf("node %.100q has a transfer of an unknown model", n.Name)
-			}
+		isUnknown := func(model int) bool { return model < 0 || model >= len(reply.Models) }
+		if slices.ContainsFunc(n.Transfers, func(t wire.Transfer) bool { return isUnknown(t.Model) }) ||
+			slices.ContainsFunc(n.Uses, func(u wire.NodeUse) bool { return isUnknown(u.Model) }) {
+			return fmt.Errorf("node %.100q has a transfer or a use of an unknown model", n.Name)
 		}
 	}
 	return nil

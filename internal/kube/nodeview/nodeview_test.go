@@ -68,11 +68,16 @@ func TestSizeOfUnusedCopy(t *testing.T) {
 // useAll calls everything that indexes the lists of an answer.
 func useAll(raw []byte) bool {
 	fleet, err := Parse(raw)
+	fleet.Uses()
+	fleet.Nodes()
 	for _, c := range fleet.Clusters {
 		for i := range c.Nodes {
 			c.RoomLeft(&c.Nodes[i])
 		}
 		c.Problems()
+		for _, n := range c.Nodes {
+			fleet.ModelsOn(n.Name, nil)
+		}
 		_ = ModelNodes{Nodes: c.Copies(func(string, wire.Place) bool { return true })}.Print(io.Discard, false)
 	}
 	return err == nil

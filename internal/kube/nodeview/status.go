@@ -33,19 +33,41 @@ type Gap struct {
 	Message string `json:"message"`
 }
 
+// String returns the gap as a sentence.
+func (g Gap) String() string {
+	return table.OneLine("Nodes of cluster " + g.Cluster + " may be missing: " + g.Message)
+}
+
+// cluster returns the cluster with a name. If there is none, the result has only an Error.
+func (f Fleet) cluster(name string) *Cluster {
+	if i := slices.IndexFunc(f.Clusters, func(c Cluster) bool { return c.Name == name }); i >= 0 {
+		return &f.Clusters[i]
+	}
+	return &Cluster{Name: name, Error: "the hub does not know this cluster"}
+}
+
+// gaps returns why nodes of c may be missing, or nil.
+func (c *Cluster) gaps() []Gap {
+	if c.Settled {
+		return nil
+	}
+	return []Gap{{c.Name, cmp.Or(c.Error, Settling)}}
+}
+
+// Gaps returns why nodes of any cluster may be missing.
+func (f Fleet) Gaps() (all []Gap) {
+	for i := range f.Clusters {
+		all = append(all, f.Clusters[i].gaps()...)
+	}
+	return all
+}
+
 // NodesOf returns the nodes that have the model of d, or should have it.
 func (f Fleet) NodesOf(d *v1alpha1.ModelDistribution) ModelNodes {
 	found := ModelNodes{Namespace: d.Namespace, Name: d.Name, Nodes: []Copy{}, isReady: d.Status.Phase == v1alpha1.PhaseReady}
 	for _, status := range d.Status.Clusters {
-		i := slices.IndexFunc(f.Clusters, func(c Cluster) bool { return c.Name == status.Name })
-		if i < 0 {
-			found.Incomplete = append(found.Incomplete, Gap{status.Name, "the hub does not know this cluster"})
-			continue
-		}
-		c := &f.Clusters[i]
-		if !c.Settled {
-			found.Incomplete = append(found.Incomplete, Gap{c.Name, cmp.Or(c.Error, Settling)})
-		}
+		c := f.cluster(status.Name)
+		found.Incomplete = append(found.Incomplete, c.gaps()...)
 		for _, one := range c.Copies(func(model string, _ wire.Place) bool { return model == status.Replica }) {
 			if one.Place == wire.PlaceDisk && one.Total == 0 { // nodes report no size for a copy that nothing uses
 				one.Bytes, one.Total = d.Status.Bytes, d.Status.Bytes
@@ -53,6 +75,9 @@ func (f Fleet) NodesOf(d *v1alpha1.ModelDistribution) ModelNodes {
 			found.Nodes = append(found.Nodes, one)
 		}
 	}
+	slices.SortStableFunc(found.Nodes, func(a, b Copy) int {
+		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), CompareNames(a.Node, b.Node))
+	})
 	return found
 }
 
@@ -72,7 +97,7 @@ func (m ModelNodes) Print(out io.Writer, asJSON bool) error {
 		fmt.Fprintf(&text, "No node has %s/%s, or fetches it.\n", m.Namespace, m.Name)
 	}
 	for _, gap := range m.Incomplete {
-		fmt.Fprintln(&text, table.OneLine("Nodes of cluster "+gap.Cluster+" may be missing: "+gap.Message))
+		fmt.Fprintln(&text, gap)
 	}
 	if !m.isReady {
 		fmt.Fprintf(&text, "It is not Ready: shoal explain %s -n %s says why.\n", m.Name, m.Namespace)

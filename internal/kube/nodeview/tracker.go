@@ -11,6 +11,8 @@ import (
 const (
 	// A tracker, a member and a hub each have more time than those whom they ask. So the error names the one that hangs.
 	trackerTimeout, memberTimeout, Timeout = 4 * time.Second, 6 * time.Second, 12 * time.Second
+	// GlanceWait and glanceTimeout are the same for Client.Glance: of the hub, and of the client.
+	GlanceWait, glanceTimeout = 3 * time.Second, 4 * time.Second
 	// minKeep is for how long errors, and the answers of members, are reused.
 	minKeep = 500 * time.Millisecond
 )
@@ -38,7 +40,7 @@ func FromMember(c *Client) *Reused[Cluster] {
 }
 
 func (c *Client) readMember(ctx context.Context) (Cluster, time.Duration) {
-	fleet, err := c.get(ctx, true, maxMember)
+	fleet, err := c.get(ctx, scope{own: true}, maxMember)
 	switch {
 	case errors.Is(err, DeniedError{}):
 		return Cluster{Error: "the hub may not see its nodes: upgrade Shoal there, " +
