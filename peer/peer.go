@@ -165,6 +165,7 @@ type Peer struct {
 	log       *slog.Logger
 	saved     state.Folder
 	verdicts  *state.Verdicts
+	uses      *state.Uses
 	verifier  *signed.Verifier
 	offers    *vouch.Offers
 	transfers *transfer.Manager
@@ -235,6 +236,7 @@ func New(cfg Config) (*Peer, error) {
 	p.taskChanged.Store(new(make(chan struct{})))
 	p.loadVolumes()
 	p.loadVerdicts()
+	p.loadUses()
 	if err := p.connectParts(); err != nil {
 		return nil, err
 	}

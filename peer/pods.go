@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/obstacles"
+	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -141,6 +142,33 @@ func (p *Peer) countPods(models []wire.ModelProgress) {
 		m := &models[i]
 		m.Pods, m.WaitingPods = mounted[image{m.Name, m.Reference}], waiting[image{m.Name, m.Reference}]
 	}
+}
+
+// loadUses reads when Pods of earlier runs have used the models.
+func (p *Peer) loadUses() {
+	var err error
+	if p.uses, err = state.LoadUses(p.saved); err != nil {
+		p.log.Warn("cannot read when Pods have last used the models", "error", err)
+	}
+}
+
+// updateUses notes which models Pods have mounted now, and returns wire.Progress.Uses.
+func (p *Peer) updateUses() []wire.Use {
+	type mount struct{ model, pod string }
+	pods, seen := map[string]int32{}, map[mount]bool{} // a Pod may have several volumes of one model
+	p.mu.Lock()
+	for _, v := range p.volumes {
+		if m := (mount{v.Model, cmp.Or(v.Pod, v.mountedAt())}); v.Model != "" && v.manifest != "" && !seen[m] {
+			seen[m] = true
+			pods[v.Model]++
+		}
+	}
+	p.mu.Unlock()
+	uses, err := p.uses.Update(pods, p.now())
+	if err != nil {
+		p.log.Warn("cannot save for a restart when Pods have used the models", "error", err)
+	}
+	return uses
 }
 
 // mounts returns wire.Progress.Mounts.

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
@@ -226,5 +227,46 @@ func TestVolumesAreCounted(t *testing.T) {
 	n.mount(csi.Volume{Target: "/pods/2", Model: "v1"})
 	if wait := n.longestWait(); wait != 0 {
 		t.Errorf("nobody waits, but the longest wait is %s", wait)
+	}
+}
+
+// TestUsesOutlastRestarts: a node knows when a Pod has last had each model, also if two have one image.
+func TestUsesOutlastRestarts(t *testing.T) {
+	t.Parallel()
+	r := newRegion(t)
+	r.Push("v1", peertest.ModelFiles(1))
+	ended, lost, preloaded := r.Desired("v1"), r.Desired("v1"), r.Desired("v1")
+	ended.Name, lost.Name, preloaded.Name, preloaded.AllNodes = "a.ended", "b.lost", "c.preloaded", true
+	r.DesireModels(ended, lost, preloaded)
+	n := r.newNode()
+	n.reach(preloaded.Name, StateReady)
+	n.mount(csi.Volume{Target: "/pods/1/files", Model: ended.Name, Pod: "a/1"})
+	n.mount(csi.Volume{Target: "/pods/1/cache", Model: ended.Name, Pod: "a/1"})
+	n.mount(csi.Volume{Target: "/pods/2", Model: lost.Name, Pod: "b/2"})
+	status := n.Status()
+	if want := []wire.Use{{Model: ended.Name, Pods: 1}, {Model: lost.Name, Pods: 1}}; !slices.Equal(status.Uses, want) {
+		t.Errorf("with Pods: %+v", status.Uses)
+	}
+	if size := status.Models[0].Total; status.Disk.Stored != size {
+		t.Errorf("%d bytes are stored for an image of %d", status.Disk.Stored, size)
+	}
+
+	const day = 24 * time.Hour
+	began := time.Now()
+	n.ahead.Store(int64(-day))
+	if err := errors.Join(n.ReleaseVolume("/pods/1/files"), n.ReleaseVolume("/pods/1/cache")); err != nil {
+		t.Fatal(err)
+	}
+	yesterday := n.Status().Uses[0]
+	n.stop()
+	n.ahead.Store(0)
+	n.start()
+	if err := n.RestoreVolumes(nil); err != nil { // the other Pod has ended meanwhile
+		t.Fatal(err)
+	}
+	got := n.Status().Uses
+	if len(got) != 2 || got[0] != yesterday || yesterday.Pods != 0 || yesterday.Ended < began.Add(-day).Unix() ||
+		yesterday.Ended >= began.Unix() || got[1].Pods != 0 || got[1].Ended < began.Unix() {
+		t.Errorf("after the restart: %+v, before it: %+v", got, yesterday)
 	}
 }

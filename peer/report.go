@@ -70,7 +70,7 @@ func (p *Peer) report(models []wire.ModelProgress) wire.Progress {
 	p.countPods(models)
 	out := wire.Progress{Node: p.cfg.Name, Version: p.cfg.Version, Models: models, Unused: p.unusedImages(models), Disk: p.disk()}
 	out.Problems = slices.Concat(p.nodeProblems(), p.podProblems())
-	out.Waits, out.Mounts = p.podWaits(), p.mounts()
+	out.Waits, out.Mounts, out.Uses = p.podWaits(), p.mounts(), p.updateUses()
 	out.Images, out.FetchesImages = p.engineImages.Progress(), true
 	if p.cfg.Throttled != nil {
 		out.Throttled = p.cfg.Throttled()
@@ -91,7 +91,7 @@ func (p *Peer) disk() wire.Disk {
 	ip, _, _ := net.SplitHostPort(p.cfg.Swarm.Addr()) // it is that of a listener
 	speeds := p.speeds.Read(p.cfg.Dir, ip)
 	return wire.Disk{
-		Size: size, Free: free, Room: -missing,
+		Size: size, Free: free, Stored: p.cfg.Store.StoredBytes(), Room: -missing,
 		WriteRate: speeds.WriteRate, LinkRate: speeds.LinkRate, WriteCache: speeds.WriteCache,
 		SmallPages: p.cfg.Store.HasSmallPages(),
 	}

@@ -426,6 +426,7 @@ func (p *Peer) RestoreVolumes(mounted map[string]string) error {
 
 // saveVolumes saves the mounted volumes, for use after a restart. It does not save logins.
 func (p *Peer) saveVolumes() error {
+	p.updateUses() // a Pod may come and go between two reports
 	p.mu.Lock()
 	saved := []state.Volume{}
 	for _, v := range p.volumes {

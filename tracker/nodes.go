@@ -3,6 +3,7 @@ package tracker
 import (
 	"cmp"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -50,11 +51,15 @@ func describeNodes(set *desiredSet, reports []*report, now time.Time) wire.Nodes
 			continue
 		}
 		node.Places = placesOn(set, r, progress, node.Silent)
+		node.Uses = addPods(reply.Models, set, r, progress, node.Silent)
 		if !node.Silent {
 			node.Throttled, node.Transfers = r.Throttled, r.transfers(progress, transfersPerNode)
-			addUses(reply.Models, progress)
+			node.Received = addCopies(reply.Models, progress)
 		}
 		reply.Nodes = append(reply.Nodes, node)
+	}
+	for i := range reply.Nodes {
+		limitUses(&reply.Nodes[i], reply.Models, max(2, wire.MaxNodeUses/len(reports)))
 	}
 	for k := range mirrors {
 		reply.Models[k].MirrorError = mirrors[k].MirrorError
@@ -102,15 +107,60 @@ func placeOf(m *wire.ModelProgress) wire.Place {
 	return wire.PlaceArriving
 }
 
-// addUses adds the Pods of one node.
-func addUses(all []wire.ModelUse, progress []*wire.ModelProgress) {
+// addCopies adds what one node says about its copies, and returns what it has received.
+func addCopies(all []wire.ModelUse, progress []*wire.ModelProgress) (sum wire.Received) {
+	counted := map[string]bool{} // models with one image report the same transfer
 	for k, m := range progress {
-		if m != nil {
-			all[k].Bytes = max(all[k].Bytes, m.Total)
-			all[k].Pods += m.Pods
-			all[k].WaitingPods += m.WaitingPods
+		if m == nil {
+			continue
+		}
+		all[k].Bytes = max(all[k].Bytes, m.Total)
+		all[k].WaitingPods += m.WaitingPods
+		received := wire.Received{RegistryBytes: m.RegistryBytes, PeerBytes: m.PeerBytes}
+		all[k].Add(received)
+		if image := cmp.Or(m.Digest, m.Reference); received != (wire.Received{}) && !counted[image] {
+			counted[image] = true
+			sum.Add(received)
 		}
 	}
+	return sum
+}
+
+// addPods adds the Pods of one node, and returns its uses. Of a silent node, only the times count.
+func addPods(all []wire.ModelUse, set *desiredSet, r *report, progress []*wire.ModelProgress, silent bool) []wire.NodeUse {
+	uses := make(map[int]wire.Use, len(r.Uses))
+	for k, m := range progress {
+		if m != nil && m.Pods > 0 { // a report without Uses has only the Pods of the present image
+			uses[k] = wire.Use{Pods: m.Pods}
+		}
+	}
+	for _, use := range r.Uses {
+		if k, ok := set.find(use.Model); ok {
+			uses[k] = use
+		}
+	}
+	var list []wire.NodeUse
+	for k, use := range uses {
+		one := wire.NodeUse{Model: k, Pods: use.Pods, LastUsed: use.Ended}
+		if use.Pods > 0 {
+			one.LastUsed = r.at.Unix()
+		}
+		all[k].LastUsed = max(all[k].LastUsed, one.LastUsed)
+		if !silent {
+			all[k].Pods += use.Pods
+			list = append(list, one)
+		}
+	}
+	return list
+}
+
+// limitUses keeps the uses of the largest models that are on a node.
+func limitUses(node *wire.NodeState, models []wire.ModelUse, limit int) {
+	uses := slices.DeleteFunc(node.Uses, func(u wire.NodeUse) bool { return wire.Place(node.Places[u.Model]) == wire.PlaceNone })
+	slices.SortFunc(uses, func(a, b wire.NodeUse) int {
+		return cmp.Or(cmp.Compare(models[b.Model].Bytes, models[a.Model].Bytes), cmp.Compare(a.Model, b.Model))
+	})
+	node.Uses, node.MoreUses = uses[:min(len(uses), limit)], len(uses) > limit
 }
 
 // transfers describes at most limit models that are not ready.

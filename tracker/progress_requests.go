@@ -82,10 +82,10 @@ func (s *Server) patchProgress(w http.ResponseWriter, r *http.Request, who calle
 	if wire.IsMirror(id.name) {
 		limit, callers = maxMirrorModels, callers+maxMirrors
 	}
-	if max(len(next.Models), len(next.Unused)) > limit {
+	if max(len(next.Models), len(next.Unused), len(next.Uses)) > limit {
 		return refuse(http.StatusRequestEntityTooLarge, "the report has over %d models: %s", limit, raiseModels)
 	}
-	lists := wire.Progress{Models: next.Models, Unused: next.Unused}
+	lists := wire.Progress{Models: next.Models, Unused: next.Unused, Uses: next.Uses}
 	s.reportBases.put(id, base[wire.Progress]{lists, msg.Version, s.cfg.Now()}, callers)
 	if msg.More {
 		w.WriteHeader(http.StatusNoContent)
@@ -94,8 +94,8 @@ func (s *Server) patchProgress(w http.ResponseWriter, r *http.Request, who calle
 	return s.addReport(w, next, who)
 }
 
-func applyProgress(old wire.Progress, msg delta.Progress) (next wire.Progress, err error) {
-	next = msg.Rest
+func applyProgress(old wire.Progress, msg delta.Progress) (wire.Progress, error) {
+	next := msg.Rest
 	for _, e := range msg.Models {
 		limitModelTexts(e.Add, next.Node)
 	}
@@ -104,11 +104,16 @@ func applyProgress(old wire.Progress, msg delta.Progress) (next wire.Progress, e
 			e.Add[i] = sharedText(id, maxLabel)
 		}
 	}
-	next.Models, err = msg.Models.Apply(old.Models)
-	if err == nil {
-		next.Unused, err = msg.Unused.Apply(old.Unused)
+	for _, e := range msg.Uses {
+		for i, use := range e.Add {
+			e.Add[i].Model = sharedText(use.Model, maxName)
+		}
 	}
-	return next, err
+	errs := make([]error, 3)
+	next.Models, errs[0] = msg.Models.Apply(old.Models)
+	next.Unused, errs[1] = msg.Unused.Apply(old.Unused)
+	next.Uses, errs[2] = msg.Uses.Apply(old.Uses)
+	return next, cmp.Or(errs...)
 }
 
 func (s *Server) addReport(w http.ResponseWriter, msg wire.Progress, who caller) error {

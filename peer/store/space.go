@@ -227,5 +227,20 @@ func (s *Store) Headroom() (int64, error) {
 	return -missing, err
 }
 
+// StoredBytes returns how many bytes of blobs and unpacked files the store holds.
+func (s *Store) StoredBytes() (sum int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, e := range s.blobs {
+		if e.twin == nil || s.blobs[e.twin.key] != e.twin { // otherwise the layer counts
+			sum += e.heldBytes()
+		}
+	}
+	for _, r := range s.models {
+		sum += r.UnpackedBytes
+	}
+	return sum
+}
+
 // Capacity returns the size of the store's file system, and how much of it is free, in bytes.
 func (s *Store) Capacity() (size, free int64, err error) { return disk.Capacity(s.cfg.Dir) }

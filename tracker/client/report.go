@@ -13,7 +13,7 @@ import (
 
 // A request has at most so many items of a report. It then fits the tracker's limit for a node
 // (1 MiB) or a mirror (64 MiB), even if each model has a long error.
-const modelsPerRequest, mirrorModelsPerRequest, unusedPerRequest = 128, 8192, 4096
+const modelsPerRequest, mirrorModelsPerRequest, unusedPerRequest, usesPerRequest = 128, 8192, 4096, 256
 
 // Report sends the progress of a node or mirror. Nodes repeat it at least every 10 seconds, and
 // mirrors every 30 seconds. Only the models that have changed since the last call are sent.
@@ -26,10 +26,12 @@ func (c *Client) Report(ctx context.Context, p wire.Progress) error {
 // earlier release.
 func (c *Client) ReportNode(ctx context.Context, p wire.Progress) (reply wire.ProgressReply, err error) {
 	p.Models, p.Unused = slices.Clone(p.Models), slices.Sorted(slices.Values(p.Unused))
+	p.Uses = slices.Clone(p.Uses)
 	err = c.sent.report.send(ctx, c.Epoch(), func(base wire.Progress, step stepper) (wire.Progress, error) {
 		return p, c.reportChanges(ctx, base, p, step, &reply)
 	})
 	if errors.Is(err, errOnlyWhole) {
+		p.Uses = nil // such a tracker does not read them, and takes only short reports
 		err = c.sendReport(ctx, http.MethodPost, p, &reply)
 	}
 	if err != nil {
@@ -48,7 +50,8 @@ func (c *Client) sendReport(ctx context.Context, method string, msg any, reply *
 
 func (c *Client) reportChanges(ctx context.Context, base, p wire.Progress, step stepper, reply *wire.ProgressReply) error {
 	models, unused := delta.Diff(base.Models, p.Models), delta.Diff(base.Unused, p.Unused)
-	p.Models, p.Unused = nil, nil
+	uses := delta.Diff(base.Uses, p.Uses)
+	p.Models, p.Unused, p.Uses = nil, nil, nil
 	perRequest := modelsPerRequest
 	if wire.IsMirror(p.Node) && c.base.Scheme == "https" { // only its certificate proves a mirror
 		perRequest = mirrorModelsPerRequest
@@ -57,7 +60,8 @@ func (c *Client) reportChanges(ctx context.Context, base, p wire.Progress, step 
 		msg := delta.Progress{Rest: p}
 		msg.Models, models = models.Cut(perRequest)
 		msg.Unused, unused = unused.Cut(unusedPerRequest)
-		msg.Step = step(len(models)+len(unused) > 0)
+		msg.Uses, uses = uses.Cut(usesPerRequest)
+		msg.Step = step(len(models)+len(unused)+len(uses) > 0)
 		err := c.sendReport(ctx, http.MethodPatch, msg, reply)
 		if err != nil || !msg.More {
 			return err

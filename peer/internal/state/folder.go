@@ -41,6 +41,7 @@ const (
 	imageFolder   = "images"
 	clusterFile   = "cluster.json" // the images of the cluster's whole desired set
 	verdictFolder = "verdicts"
+	usesFile      = "uses.json"
 	ScrubFile     = "scrub.json"
 	RemovalsFile  = "removals.json"
 )

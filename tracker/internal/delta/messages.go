@@ -22,10 +22,11 @@ type Step struct {
 // Progress is the body of PATCH wire.ProgressPath.
 type Progress struct {
 	Step
-	// Rest is the report without the two lists.
+	// Rest is the report without the three lists.
 	Rest   wire.Progress             `json:"rest"`
 	Models Edits[wire.ModelProgress] `json:"models,omitempty"`
 	Unused Edits[string]             `json:"unused,omitempty"`
+	Uses   Edits[wire.Use]           `json:"uses,omitempty"`
 }
 
 // Batch is the body of PATCH wire.SwarmsPath. It announces all blobs of the edited list.
