@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -20,6 +21,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // hubServer answers the requests of shoal status, explain, apply and plan as an API server with a single ModelDistribution does. The
@@ -159,7 +161,12 @@ func (s *hubServer) handler() http.Handler {
 	const shoalPath = "/api/v1/namespaces/shoal-system"
 	mux.HandleFunc("POST "+shoalPath+"/serviceaccounts/shoal-viewer/token",
 		answer(metav1.TypeMeta{Kind: "TokenRequest", APIVersion: "authentication.k8s.io/v1"}))
-	mux.HandleFunc("GET "+shoalPath+"/services/{name}/proxy"+nodeview.Path, answer(nodeview.Fleet{Version: "test"}))
+	beijing := nodeview.Cluster{Name: "beijing", NodesReply: wire.NodesReply{
+		Settled: true, Models: []wire.ModelUse{{Name: "default.qwen3-8b-v1", Pods: 4}},
+		Nodes: slices.Repeat([]wire.NodeState{{Places: string(wire.PlaceDisk)}}, 7),
+	}}
+	mux.HandleFunc("GET "+shoalPath+"/services/{name}/proxy"+nodeview.Path,
+		answer(nodeview.Fleet{Version: "test", Clusters: []nodeview.Cluster{beijing}}))
 	return mux
 }
 

@@ -154,9 +154,11 @@ func addPods(all []wire.ModelUse, set *desiredSet, r *report, progress []*wire.M
 	return list
 }
 
-// limitUses keeps the uses of the largest models that are on a node.
+// limitUses keeps the uses of the largest models that a node has, or whose Pods have an earlier image.
 func limitUses(node *wire.NodeState, models []wire.ModelUse, limit int) {
-	uses := slices.DeleteFunc(node.Uses, func(u wire.NodeUse) bool { return wire.Place(node.Places[u.Model]) == wire.PlaceNone })
+	uses := slices.DeleteFunc(node.Uses, func(u wire.NodeUse) bool {
+		return u.Pods == 0 && wire.Place(node.Places[u.Model]) == wire.PlaceNone
+	})
 	slices.SortFunc(uses, func(a, b wire.NodeUse) int {
 		return cmp.Or(cmp.Compare(models[b.Model].Bytes, models[a.Model].Bytes), cmp.Compare(a.Model, b.Model))
 	})

@@ -134,7 +134,7 @@ func TestUsesOfNodes(t *testing.T) {
 		}
 		nodes := []wire.NodeState{
 			{Name: "both", Places: "DD", Uses: []wire.NodeUse{{Pods: 2, LastUsed: now}}, Received: first},
-			{Name: "earlier-image", Places: "--"},
+			{Name: "earlier-image", Places: "--", Uses: []wire.NodeUse{{Pods: 1, LastUsed: now}}},
 			{Name: "preloaded", Places: "D-", Received: second},
 			{Name: "unused", Places: "DD", Uses: []wire.NodeUse{{Model: 1, LastUsed: 77}}},
 		}

@@ -38,6 +38,9 @@ var firstArguments = map[string]suggester{
 	"shoal explain": models, "shoal cache save": pods, "shoal cluster remove": members,
 }
 
+// objectArguments has the commands that take KIND/NAME, each with a kind.
+var objectArguments = map[string]suggester{"explain pod": pods, "explain node": nodes, "status node": nodes}
+
 // addCompletions lets shells complete the flags and the argument of one command.
 func addCompletions(cmd *cobra.Command) {
 	for name, suggest := range valuesOfFlags {
@@ -50,13 +53,14 @@ func addCompletions(cmd *cobra.Command) {
 		return
 	}
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
-		switch {
+		kind, name, hasKind := strings.Cut(typed, "/")
+		switch ofKind := objectArguments[cmd.Name()+" "+kind]; {
 		case len(args) > 0:
 			return nil, cobra.ShellCompDirectiveNoFileComp
-		case cmd.Name() == "explain" && strings.HasPrefix(typed, "pod/"):
-			names, directive := suggester(pods).complete(cmd, args, strings.TrimPrefix(typed, "pod/"))
+		case hasKind && ofKind != nil:
+			names, directive := ofKind.complete(cmd, args, name)
 			for i := range names {
-				names[i] = "pod/" + names[i]
+				names[i] = kind + "/" + names[i]
 			}
 			return names, directive
 		}
@@ -120,6 +124,10 @@ func namespaces(ctx context.Context, cmd *cobra.Command) []string {
 }
 
 func pods(ctx context.Context, cmd *cobra.Command) []string { return namesOf(ctx, cmd, "pods", true) }
+
+func nodes(ctx context.Context, cmd *cobra.Command) []string {
+	return namesOf(ctx, cmd, "nodes", false)
+}
 
 // namesOf lists objects of Kubernetes' core API.
 func namesOf(ctx context.Context, cmd *cobra.Command, resource string, inNamespace bool) (names []string) {

@@ -111,22 +111,3 @@ func (f *viewFlags) contextName() string {
 	file, _ := f.loader().RawConfig() // load has reported the error
 	return cmp.Or(f.context, file.CurrentContext, "this cluster")
 }
-
-// printNodes prints the nodes of one ModelDistribution.
-func (f *viewFlags) printNodes(ctx context.Context, opts distribution.StatusOptions, warnings io.Writer) error {
-	distributions, nodes, err := f.connect(warnings)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*nodeview.Timeout)
-	defer cancel()
-	d, err := distributions.Get(ctx, opts.Name)
-	if err != nil {
-		return err
-	}
-	fleet, err := nodes.Fleet(ctx)
-	if err != nil {
-		return err
-	}
-	return fleet.NodesOf(d).Print(opts.Out, opts.JSON)
-}

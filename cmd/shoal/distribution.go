@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/internal/flagvalue"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 func applyCommand() *cobra.Command {
@@ -106,45 +106,55 @@ func statusCommand() *cobra.Command {
 		nodes bool
 	)
 	cmd := &cobra.Command{
-		Use:   "status [NAME]",
-		Short: "Show the progress of ModelDistributions",
-		Long: `Show one line for each ModelDistribution. With NAME, show everything about one: how much of it is packed, which
-registries have it, how many nodes of each cluster have it, and all problems. The role view in the namespace is
-enough. Of a model that a hub or another namespace manages, the command shows only the claim.
+		Use:   "status [NAME | SOURCE | node/NAME]",
+		Short: "Show models with their Pods and nodes, or what nodes have",
+		Long: `Show one line for each ModelDistribution: its phase, size, Pods, nodes and last use. With NAME, show everything about
+one: how much of it is packed, which registries have it, how many nodes of each cluster have it, and all problems.
+SOURCE is a model as the annotation writes it, such as hf://Qwen/Qwen3-8B. Of a model that a hub or another namespace
+manages, the command shows only the claim.
 
 Without NAME, it also lists the images of deleted models that the built-in registry retains.
 
-With --nodes, list each node that has the model or should have it, with the progress of its transfer. This needs the
-ClusterRole shoal-viewer.
+With --nodes, list all nodes with their models and free space. With NAME, list each node that has the model or should
+have it, with the progress of its transfer. node/NAME shows the models of one node.
 
-With --watch, the command continues until ^C, or until NAME is deleted. A terminal shows the whole page again after each
-change; otherwise only changed lines are printed.`,
-		Example: "  shoal status qwen3-8b-v1 --watch\n  shoal status qwen3-8b-v1 --nodes",
-		Args:    usage.Between(0, "NAME"),
+Pods and nodes need the ClusterRole shoal-viewer. For the rest, the role view in the namespace is enough. A figure that
+is not known is shown as ?, and a lower bound as >=3.
+
+With --watch, the command shows only the progress, and continues until ^C, or until NAME is deleted. A terminal shows
+the whole page again after each change; otherwise only changed lines are printed.`,
+		Example: `  shoal status -A
+  shoal status hf://Qwen/Qwen3-8B --watch
+  shoal status qwen3-8b-v1 --nodes
+  shoal status node/gpu-7`,
+		Args: usage.Between(0, "NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 1 {
-				opts.Name = args[0]
-			}
-			if opts.All && opts.Name != "" {
-				return errors.New("give NAME or --all-namespaces, not both")
-			}
-			opts.Out = cmd.OutOrStdout()
+			what, err := parseTarget(args)
 			switch {
-			case nodes && (opts.Name == "" || opts.Watch):
-				return errors.New("--nodes needs NAME, and does not watch: to follow all models on all nodes, run shoal dashboard")
-			case nodes:
-				return kube.printNodes(cmd.Context(), opts, cmd.ErrOrStderr())
+			case err != nil:
+				return err
+			case what.kind == podTarget:
+				return fmt.Errorf("for a Pod, run: shoal explain pod/%s", what.name)
+			case opts.Watch && (nodes || what.kind == nodeTarget):
+				return errors.New("nodes cannot be watched: to follow all models on all nodes, run shoal dashboard")
 			}
 			client, err := kube.distributions(cmd.ErrOrStderr())
 			if err != nil {
 				return err
+			}
+			client.ShoalNamespace, opts.Name, opts.Out = kube.shoalNamespace, what.name, cmd.OutOrStdout()
+			switch {
+			case what.kind == nodeTarget:
+				return client.StatusOfNode(cmd.Context(), what.name, opts.JSON, opts.Out)
+			case nodes:
+				return client.StatusOfNodes(cmd.Context(), opts)
 			}
 			return client.Status(cmd.Context(), opts)
 		},
 	}
 	kube.register(cmd)
 	fl := cmd.Flags()
-	fl.BoolVar(&nodes, "nodes", false, "list the nodes of NAME")
+	fl.BoolVar(&nodes, "nodes", false, "list all nodes, or those of NAME")
 	fl.BoolVarP(&opts.Watch, "watch", "w", false, "show changes until ^C")
 	fl.BoolVarP(&opts.All, "all-namespaces", "A", false, "show the ModelDistributions of all namespaces")
 	fl.BoolVar(&opts.JSON, "json", false, "print the ModelDistribution, or a list of them, as one JSON object; with --watch, one object per change")
@@ -158,20 +168,22 @@ func explainCommand() *cobra.Command {
 		asJSON bool
 	)
 	cmd := &cobra.Command{
-		Use:   "explain NAME | pod/NAME",
+		Use:   "explain NAME | SOURCE | pod/NAME | node/NAME",
 		Short: "Say why a ModelDistribution is not Ready, or what delays a Pod",
 		Long: `Say why a ModelDistribution is not Ready, and what to do about it. The command also prints where it found the reason: a
-condition, and the registry, cluster or node behind it.
+condition, and the registry, cluster or node behind it. SOURCE is a model as the annotation writes it.
 
 For a model on its way, it names the slowest stage with its rate, and what would raise it. To compare mirrors and nodes,
 you need the ClusterRole shoal-viewer. For everything else, the role view in the namespace is enough.
 
 With pod/NAME, show the start of a Pod on one timeline: scheduling, model, images, cache, init containers, and the
-server's own time until it is ready. This needs the rights to get the Pod and to list the Events of its namespace.`,
+server's own time until it is ready. This needs the rights to get the Pod and to list the Events of its namespace.
+
+With node/NAME, show the models and problems of a node, as shoal status does.`,
 		Example: "  shoal explain qwen3-8b-v1\n  shoal explain pod/vllm-0",
 		Args:    usage.Between(1, "NAME or pod/NAME", "POD"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			name, isPod, err := explainTarget(args)
+			what, err := parseTarget(args)
 			if err != nil {
 				return err
 			}
@@ -180,10 +192,13 @@ server's own time until it is ready. This needs the rights to get the Pod and to
 				return err
 			}
 			client.ShoalNamespace = kube.shoalNamespace
-			if isPod {
-				return client.ExplainPod(cmd.Context(), name, asJSON, cmd.OutOrStdout())
+			switch what.kind {
+			case podTarget:
+				return client.ExplainPod(cmd.Context(), what.name, asJSON, cmd.OutOrStdout())
+			case nodeTarget:
+				return client.StatusOfNode(cmd.Context(), what.name, asJSON, cmd.OutOrStdout())
 			}
-			return client.Explain(cmd.Context(), name, asJSON, cmd.OutOrStdout())
+			return client.Explain(cmd.Context(), what.name, asJSON, cmd.OutOrStdout())
 		},
 	}
 	kube.register(cmd)
@@ -191,13 +206,34 @@ server's own time until it is ready. This needs the rights to get the Pod and to
 	return cmd
 }
 
-// explainTarget accepts the name of a ModelDistribution, and kubectl's ways to name a Pod.
-func explainTarget(args []string) (name string, isPod bool, err error) {
-	switch parts := strings.Split(strings.Join(args, "/"), "/"); {
-	case len(parts) == 1:
-		return parts[0], false, nil
-	case len(parts) == 2 && parts[1] != "" && slices.Contains([]string{"pod", "pods", "po"}, strings.ToLower(parts[0])):
-		return parts[1], true, nil
+// target is what the arguments of status or explain name.
+type target struct {
+	kind targetKind
+	name string
+}
+
+type targetKind int
+
+const (
+	modelTarget targetKind = iota // see distribution.Client.Find
+	podTarget
+	nodeTarget
+)
+
+// parseTarget accepts a model, and kubectl's ways to name a Pod or a node.
+func parseTarget(args []string) (target, error) {
+	text, parts := strings.Join(args, " "), strings.Split(strings.Join(args, "/"), "/")
+	if _, err := modeluse.Parse(text); len(parts) == 1 || err == nil || strings.Contains(text, "://") {
+		return target{modelTarget, text}, nil
 	}
-	return "", false, fmt.Errorf("cannot explain %q: give the NAME of a ModelDistribution, or pod/NAME", strings.Join(args, " "))
+	if len(parts) == 2 && parts[1] != "" {
+		switch strings.ToLower(parts[0]) {
+		case "pod", "pods", "po":
+			return target{podTarget, parts[1]}, nil
+		case "node", "nodes", "no":
+			return target{nodeTarget, parts[1]}, nil
+		}
+	}
+	return target{}, fmt.Errorf("cannot look up %q: give the NAME of a ModelDistribution, "+
+		"a source such as hf://OWNER/NAME, pod/NAME or node/NAME", text)
 }

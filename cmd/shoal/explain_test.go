@@ -5,18 +5,17 @@ import (
 	"testing"
 )
 
-func TestExplainTarget(t *testing.T) {
-	for args, want := range map[string]struct {
-		name  string
-		isPod bool
-	}{
-		"a": {"a", false}, "pod": {"pod", false},
-		"pod/a": {"a", true}, "pods/a": {"a", true}, "po/a": {"a", true}, "Pod a": {"a", true},
-		"pod/": {}, "pod/a b": {}, "pod/../a": {}, "deployment/a": {}, "a b": {},
+func TestParseTarget(t *testing.T) {
+	for args, want := range map[string]target{
+		"a": {modelTarget, "a"}, "pod": {modelTarget, "pod"},
+		"hf://o/a": {modelTarget, "hf://o/a"}, "hf://o/a weights=one": {modelTarget, "hf://o/a weights=one"},
+		"pod/a": {podTarget, "a"}, "pods/a": {podTarget, "a"}, "po/a": {podTarget, "a"}, "Pod a": {podTarget, "a"},
+		"node/a": {nodeTarget, "a"}, "no a": {nodeTarget, "a"},
+		"pod/": {}, "node/": {}, "pod/a b": {}, "pod/../a": {}, "deployment/a": {}, "a b": {},
 	} {
-		name, isPod, err := explainTarget(strings.Fields(args))
-		if name != want.name || isPod != want.isPod || (err != nil) != (want.name == "") {
-			t.Errorf("%s: got %q, %v, %v", args, name, isPod, err)
+		got, err := parseTarget(strings.Fields(args))
+		if got != want || (err != nil) != (want.name == "") {
+			t.Errorf("%s: got %+v, %v", args, got, err)
 		}
 	}
 }

@@ -10,12 +10,12 @@ const pinHelp = `Print a ModelDistribution with the commit that was packed in pl
 image. Keep that file in Git: it gives the same files even if the cluster and all registries are lost.
 
 The command changes nothing, and the cluster accepts the file as an update. A bucket or a volume has no commits, so it
-cannot be pinned.`
+cannot be pinned. SOURCE, such as hf://Qwen/Qwen3-8B, stands for the one ModelDistribution with that source.`
 
 func pinCommand() *cobra.Command {
 	var kube kubeFlags
 	cmd := &cobra.Command{
-		Use:     "pin NAME",
+		Use:     "pin NAME | SOURCE",
 		Short:   "Print a ModelDistribution that names the packed commit",
 		Long:    pinHelp,
 		Example: "  shoal pin qwen3-8b-v1 > qwen3-8b-v1.yaml",

@@ -12,7 +12,7 @@ import (
 
 const signHelp = `Sign the image of a ModelDistribution. The command shows the model and its digest, and runs "cosign sign"
 from your PATH with the flags after --. It fails unless a new signature has arrived. The hub then copies it to the
-other registries.
+other registries. SOURCE, such as hf://Qwen/Qwen3-8B, stands for the one ModelDistribution with that source.
 
 For a registry of your own, you need a docker login that may push there. For the built-in registry, you need the same
 rights as for an upload with shoal distribute.
@@ -24,7 +24,7 @@ func signCommand() *cobra.Command {
 	var registry images.SigningFlags
 	var opts distribution.SignOptions
 	cmd := &cobra.Command{
-		Use:   "sign NAME [-- FLAGS OF COSIGN]",
+		Use:   "sign NAME | SOURCE [-- FLAGS OF COSIGN]",
 		Short: "Sign a model with cosign, also in the built-in registry",
 		Long:  signHelp,
 		Example: `  shoal sign qwen3-8b-v1 -n prod -- --key cosign.key

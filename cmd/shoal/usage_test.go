@@ -89,6 +89,7 @@ func TestCompletion(t *testing.T) {
 		"pin -n other ":               "modeldistributions-of-other",
 		"pin first ":                  "",
 		"explain pod/":                "pod/pods-of-team",
+		"status node/":                "node/nodes-of-v1",
 		"cache save ":                 "pods-of-team",
 		"status --namespace ":         "namespaces-of-v1",
 		"status --context west ":      "",

@@ -6,7 +6,7 @@
 // of a ModelDistribution, and prints their answers. The other functions use only the spec and the status of the
 // ModelDistribution:
 //
-//	Status   prints them as tables
+//	Status   prints them as tables, and asks the controller for their Pods and nodes
 //	Explain  finds the one reason why the ModelDistribution is not Ready
 //	Describe returns the same for the web page and for metrics
 //	Apply    writes the spec; with Wait, it follows the status until Explain finds no reason to wait any longer
@@ -14,6 +14,7 @@
 // Distribute also uploads files to the built-in registry, through a tunnel of the API server.
 // Sign runs cosign on the image of a model, also there. Refresh moves a model that Pods name to a new commit.
 // DeleteImage deletes an image that has outlasted its ModelDistribution, and Status lists these.
+// Find resolves what users write for a model. StatusOfNodes and StatusOfNode show what nodes have.
 // Explain also asks the controller for mirrors and nodes, to name the slowest stage of a transfer.
 // ExplainPod reads a Pod and its Events, in a hub or a member.
 // Status and Explain also read claims, because a namespace can have a model whose ModelDistribution is elsewhere.
@@ -44,7 +45,7 @@ import (
 
 // Client reads and writes the ModelDistributions of a hub.
 type Client struct {
-	// ShoalNamespace has the controller that Explain asks for mirrors and nodes, and the retained images of deleted
+	// ShoalNamespace has the controller that Status and Explain ask for mirrors and nodes, and the retained images of deleted
 	// namespaces. "" means shoal-system.
 	ShoalNamespace string
 

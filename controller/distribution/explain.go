@@ -45,14 +45,21 @@ type evidence struct {
 }
 
 // Explain prints why a ModelDistribution is not Ready, and what to do. For a model on its way, it adds the slowest stage.
-func (c *Client) Explain(ctx context.Context, name string, asJSON bool, out io.Writer) error {
-	d, err := c.get(ctx, selection{c.namespace, name})
-	if f := c.findClaim(ctx, name, err); f != nil {
-		return f.print(selection{c.namespace, name}, "", asJSON, out)
+// what is as for Find.
+func (c *Client) Explain(ctx context.Context, what string, asJSON bool, out io.Writer) error {
+	found, err := c.Find(ctx, what)
+	if f := c.findClaim(ctx, what, err); f != nil {
+		return f.print(selection{c.namespace, what}, "", asJSON, out)
 	}
 	if err != nil {
-		return c.suggestPod(ctx, name, err)
+		return c.suggestPod(ctx, what, err)
 	}
+	return StatusOptions{Name: what, JSON: asJSON, Out: out}.printEach(found, func(d *v1alpha1.ModelDistribution, out io.Writer) error {
+		return c.explainOne(ctx, d, asJSON, out)
+	})
+}
+
+func (c *Client) explainOne(ctx context.Context, d *v1alpha1.ModelDistribution, asJSON bool, out io.Writer) error {
 	f := explain(d)
 	switch limit, err := c.limitOfPods(ctx, d); {
 	case err != nil:

@@ -39,11 +39,7 @@ func (c *Client) addPace(ctx context.Context, d *v1alpha1.ModelDistribution, f *
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	var fleet nodeview.Fleet
-	nodes, err := nodeview.NewClient(c.config, c.shoalNamespace())
-	if err == nil {
-		fleet, err = nodes.Fleet(ctx)
-	}
+	fleet, err := c.askNodes(ctx, (*nodeview.Client).Fleet)
 	f.Pace = findPace(d, fleet, err, time.Now())
 	podsMayDownload := slices.ContainsFunc(d.Status.Clusters, func(c v1alpha1.ClusterStatus) bool { return c.Ready })
 	if f.Pace == nil && podsMayDownload && errors.Is(err, nodeview.DeniedError{}) { // otherwise the pace names the gap

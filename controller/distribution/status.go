@@ -6,45 +6,63 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/internal/terminal/progress"
 )
 
 // StatusOptions are the options of Status.
 type StatusOptions struct {
-	Name  string // of one ModelDistribution; "": all of the namespace
+	Name  string // as for Client.Find; "": all ModelDistributions
 	All   bool   // of all namespaces
 	Watch bool   // continue until ctx ends, and then return nil
 	JSON  bool
 	Out   io.Writer
 }
 
-// Status prints the progress of ModelDistributions.
-func (c *Client) Status(ctx context.Context, opts StatusOptions) error {
-	s := selection{name: opts.Name}
-	if !opts.All {
-		s.namespace = c.namespace
+// namespaceFor returns "" for all namespaces.
+func (c *Client) namespaceFor(opts StatusOptions) string {
+	if opts.All {
+		return ""
 	}
-	if s.name != "" { // a list or a watch would not report that the object does not exist
-		d, err := c.get(ctx, s)
-		if f := c.findClaim(ctx, s.name, err); f != nil && opts.isOnePage() {
-			return f.print(s, "", false, opts.Out)
+	return c.namespace
+}
+
+// namesOne reports whether the options cannot stand for several ModelDistributions.
+func (o StatusOptions) namesOne() bool { return o.Name != "" && isName(o.Name) && !o.All }
+
+// Status prints the progress of ModelDistributions. Without Watch, it adds their Pods and nodes.
+func (c *Client) Status(ctx context.Context, opts StatusOptions) error {
+	namespace := c.namespaceFor(opts)
+	if opts.Name == "" && !opts.Watch {
+		return c.listStatus(ctx, opts)
+	}
+	var found []*v1alpha1.ModelDistribution
+	if opts.Name != "" { // a watch would not report that there is none
+		var err error
+		found, err = c.findIn(ctx, namespace, opts.Name)
+		if f := c.findClaim(ctx, opts.Name, err); f != nil && opts.isOnePage() {
+			return f.print(selection{c.namespace, opts.Name}, "", false, opts.Out)
 		}
 		if err != nil {
 			return err
 		}
-		if !opts.Watch {
-			return opts.print(s, []*v1alpha1.ModelDistribution{d}, nil)
-		}
 	}
 	if opts.Watch {
-		return c.watchStatus(ctx, s, opts)
+		return c.watchStatus(ctx, opts)
 	}
-	all, _, err := c.list(ctx, s)
+	return opts.print(namespace, c.withUses(ctx, found), nil)
+}
+
+// listStatus prints all ModelDistributions, retained images, and claims of models that are elsewhere.
+func (c *Client) listStatus(ctx context.Context, opts StatusOptions) error {
+	namespace := c.namespaceFor(opts)
+	all, _, err := c.list(ctx, selection{namespace: namespace})
 	isAnswered := err == nil || errors.Is(err, errUnknownKind) // a member may lack the kind
 	var claims []modelClaim
 	if isAnswered && opts.isOnePage() && !opts.All {
@@ -53,11 +71,11 @@ func (c *Client) Status(ctx context.Context, opts StatusOptions) error {
 	if err != nil && len(claims) == 0 {
 		return err
 	}
-	images, err := c.retainedIn(ctx, s.namespace)
+	images, err := c.retainedIn(ctx, namespace)
 	if err != nil {
 		return err
 	}
-	if err := opts.print(s, all, images); err != nil {
+	if err := opts.print(namespace, c.withUses(ctx, all), images); err != nil {
 		return err
 	}
 	_, err = io.WriteString(opts.Out, claimsText(claims))
@@ -67,19 +85,60 @@ func (c *Client) Status(ctx context.Context, opts StatusOptions) error {
 // isOnePage reports whether a person reads the output once. Programs and watches get no claims.
 func (o StatusOptions) isOnePage() bool { return !o.JSON && !o.Watch }
 
-func (c *Client) watchStatus(ctx context.Context, s selection, opts StatusOptions) error {
+// statusItem is what Status shows of one model.
+type statusItem struct {
+	*v1alpha1.ModelDistribution
+	// Use is nil in a watch, which would not notice when it changes.
+	Use *nodeview.Use `json:"use,omitempty"`
+}
+
+// withUses asks the controller for the Pods and nodes of models, unless no cluster has them. A failure
+// becomes a gap of each use.
+func (c *Client) withUses(ctx context.Context, all []*v1alpha1.ModelDistribution) []statusItem {
+	var fleet nodeview.Fleet
+	var err error
+	if slices.ContainsFunc(all, func(d *v1alpha1.ModelDistribution) bool { return fleet.UseOf(d).MoreNodes }) {
+		fleet, err = c.askNodes(ctx, (*nodeview.Client).Glance)
+	}
+	items := make([]statusItem, len(all))
+	for i, d := range all {
+		use := fleet.UseOf(d)
+		if err != nil && use.MoreNodes {
+			use.Gaps = []string{"Pods and nodes are not known: " + err.Error()}
+		}
+		items[i] = statusItem{d, &use}
+	}
+	return items
+}
+
+func (c *Client) watchStatus(ctx context.Context, opts StatusOptions) error {
+	s := selection{namespace: c.namespaceFor(opts)}
+	if isName(opts.Name) {
+		s.name = opts.Name
+	}
+	q, err := parseQuery(opts.Name)
+	if err != nil {
+		return err
+	}
 	screen := screen{out: opts.Out, terminal: progress.IsTerminal(opts.Out)}
-	err := c.follow(ctx, s, func(all []*v1alpha1.ModelDistribution) (bool, error) {
-		if s.name != "" && len(all) == 0 {
+	err = c.follow(ctx, s, func(all []*v1alpha1.ModelDistribution) (bool, error) {
+		if opts.Name != "" {
+			all = q.filter(all)
+		}
+		if opts.Name != "" && len(all) == 0 {
 			if !opts.JSON {
-				fmt.Fprintf(opts.Out, "%s/%s is deleted\n", s.namespace, s.name)
+				fmt.Fprintln(opts.Out, opts.subject(s.namespace), "is deleted")
 			}
 			return true, nil
 		}
-		if opts.JSON {
-			return false, opts.print(s, all, nil)
+		items := make([]statusItem, len(all))
+		for i, d := range all {
+			items[i].ModelDistribution = d
 		}
-		return false, screen.show(func(now time.Time) string { return opts.text(s, all, now) })
+		if opts.JSON {
+			return false, opts.print(s.namespace, items, nil)
+		}
+		return false, screen.show(func(now time.Time) string { return opts.text(s.namespace, items, now) })
 	})
 	if ctx.Err() != nil { // the user has pressed ^C
 		return nil
@@ -87,35 +146,40 @@ func (c *Client) watchStatus(ctx context.Context, s selection, opts StatusOption
 	return err
 }
 
-// print prints the selected ModelDistributions once, and the retained images if there are any.
-func (o StatusOptions) print(s selection, all []*v1alpha1.ModelDistribution, images []shoalv1alpha1.RetainedImage) error {
+// subject returns NAMESPACE/NAME, or what the user has written in its place.
+func (o StatusOptions) subject(namespace string) string {
+	if o.namesOne() {
+		return namespace + "/" + o.Name
+	}
+	return o.Name
+}
+
+// print prints models once, and the retained images if there are any.
+func (o StatusOptions) print(namespace string, all []statusItem, images []shoalv1alpha1.RetainedImage) error {
 	if !o.JSON {
-		_, err := io.WriteString(o.Out, o.text(s, all, time.Now())+retainedText(images, time.Now()))
+		_, err := io.WriteString(o.Out, o.text(namespace, all, time.Now())+retainedText(images, time.Now()))
 		return err
 	}
-	if s.name != "" {
+	if o.namesOne() {
 		return json.NewEncoder(o.Out).Encode(all[0])
 	}
-	if all == nil {
-		all = []*v1alpha1.ModelDistribution{}
-	}
 	return json.NewEncoder(o.Out).Encode(struct {
-		Items          []*v1alpha1.ModelDistribution `json:"items"`
+		Items          []statusItem                  `json:"items"`
 		RetainedImages []shoalv1alpha1.RetainedImage `json:"retainedImages,omitempty"`
 	}{all, images})
 }
 
-// text returns the page of one ModelDistribution, or the table of several. Ages are relative to now.
-func (o StatusOptions) text(s selection, all []*v1alpha1.ModelDistribution, now time.Time) string {
+// text returns the page of one named ModelDistribution, or else a table. Ages are relative to now.
+func (o StatusOptions) text(namespace string, all []statusItem, now time.Time) string {
 	switch {
-	case s.name != "":
-		return statusPage(all[0], now)
+	case o.Name != "" && len(all) == 1:
+		return joinParts(statusPage(all[0], now), gapLines(gapsOf(all)))
 	case len(all) == 0 && o.All:
 		return "There are no ModelDistributions.\n"
 	case len(all) == 0:
-		return fmt.Sprintf("There are no ModelDistributions in namespace %s.\n", s.namespace)
+		return fmt.Sprintf("There are no ModelDistributions in namespace %s.\n", namespace)
 	}
-	return statusTable(all, o.All, now)
+	return joinParts(statusTable(all, o.All, now), gapLines(gapsOf(all)))
 }
 
 // screen shows a text that changes.

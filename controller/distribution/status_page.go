@@ -11,35 +11,112 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/internal/kube/podmodels"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
-// statusTable returns one line per ModelDistribution. If namespaces is true, the first column is the namespace.
-func statusTable(all []*v1alpha1.ModelDistribution, namespaces bool, now time.Time) string {
-	rows := [][]string{{"NAMESPACE", "NAME", "MODEL", "VERSION", "PHASE", "PACKED", "REGISTRIES", "CLUSTERS", "PRELOADED", "IN MEMORY", "AGE"}}
-	for _, d := range all {
-		s := d.Status.Summary
-		rows = append(rows, []string{
-			d.Namespace, d.Name, string(d.Spec.ModelName), string(d.Spec.ModelVersion), string(phaseOf(d)),
-			s.Packed, s.Registries, s.Clusters, s.Preloaded, s.InMemory, ageText(d.CreationTimestamp, now),
-		})
-	}
-	if !namespaces {
-		for i := range rows {
-			rows[i] = rows[i][1:]
+// column is a column of statusTable. It is left out unless isShown.
+type column struct {
+	title   string
+	isShown bool
+	cell    func(statusItem) string
+}
+
+// statusTable returns one line for each of all, which is not empty. If namespaces is true, the first
+// column is the namespace. To keep lines short, it leaves out the progress of steps that no model has
+// ahead of it. A watch, whose items have no uses, always shows them.
+func statusTable(all []statusItem, namespaces bool, now time.Time) string {
+	hasUses := all[0].Use != nil
+	onItsWay := !hasUses || slices.ContainsFunc(all, func(d statusItem) bool {
+		return d.Status.Phase != v1alpha1.PhaseReady && d.Status.Phase != v1alpha1.PhaseIdle
+	})
+	preloads := !hasUses || slices.ContainsFunc(all, func(d statusItem) bool { return d.Status.Summary.Preloaded != "" })
+	columns := slices.DeleteFunc([]column{
+		{"NAMESPACE", namespaces, func(d statusItem) string { return d.Namespace }},
+		{"NAME", true, func(d statusItem) string { return d.Name }},
+		{"MODEL", true, func(d statusItem) string { return modelText(d.ModelDistribution) }},
+		{"PHASE", true, func(d statusItem) string { return string(phaseOf(d.ModelDistribution)) }},
+		{"SIZE", hasUses, func(d statusItem) string { return d.Use.SizeText() }},
+		{"PODS", hasUses, func(d statusItem) string { return d.Use.PodsText() }},
+		{"NODES", hasUses, func(d statusItem) string { return d.Use.NodesText() }},
+		{"LAST USED", hasUses, func(d statusItem) string { return d.Use.LastUsedText(now) }},
+		{"PACKED", onItsWay, func(d statusItem) string { return d.Status.Summary.Packed }},
+		{"REGISTRIES", onItsWay, func(d statusItem) string { return d.Status.Summary.Registries }},
+		{"CLUSTERS", onItsWay, func(d statusItem) string { return d.Status.Summary.Clusters }},
+		{"PRELOADED", preloads, func(d statusItem) string { return d.Status.Summary.Preloaded }},
+		{"IN MEMORY", preloads, func(d statusItem) string { return d.Status.Summary.InMemory }},
+		{"AGE", true, func(d statusItem) string { return ageText(d.CreationTimestamp, now) }},
+	}, func(c column) bool { return !c.isShown })
+	rows := make([][]string, 1+len(all))
+	for _, c := range columns {
+		rows[0] = append(rows[0], c.title)
+		for i, d := range all {
+			rows[1+i] = append(rows[1+i], c.cell(d))
 		}
 	}
 	return table.Text(rows)
 }
 
-// statusPage returns everything that the status of d says.
-func statusPage(d *v1alpha1.ModelDistribution, now time.Time) string {
-	return joinParts(statusHead(d, now), packingLine(d), registryTable(d), clusterTable(d), failureTable(d), conditionTable(d),
+// modelText returns MODEL:VERSION. For the model of an annotation, these only repeat its name, so it returns the source.
+func modelText(d *v1alpha1.ModelDistribution) string {
+	if !modeluse.IsGenerated(d) {
+		return string(d.Spec.ModelName) + ":" + string(d.Spec.ModelVersion)
+	}
+	if image := d.Spec.ModelSource.Image; image != nil {
+		return string(modeluse.Image) + "://" + image.Reference
+	}
+	return sourceText(&d.Spec.ModelSource)
+}
+
+func gapsOf(all []statusItem) (gaps []string) {
+	for _, d := range all {
+		if d.Use != nil {
+			gaps = append(gaps, d.Use.Gaps...)
+		}
+	}
+	return gaps
+}
+
+// gapLines says why figures are not known, in one line for each reason. It reorders gaps.
+func gapLines(gaps []string) string {
+	const most = 3
+	slices.Sort(gaps)
+	if gaps = slices.Compact(gaps); len(gaps) > most {
+		gaps = append(gaps[:most-1], fmt.Sprintf("%d more reasons for unknown figures are in the output of --json.", len(gaps)-most+1))
+	}
+	var text strings.Builder
+	for _, gap := range gaps {
+		fmt.Fprintln(&text, table.OneLine(gap))
+	}
+	return text.String()
+}
+
+// statusPage returns everything that is known about a model.
+func statusPage(item statusItem, now time.Time) string {
+	d := item.ModelDistribution
+	return joinParts(statusHead(d, item.Use, now), packingLine(d), registryTable(d), clusterTable(d), failureTable(d), conditionTable(d),
 		leftOutText(d.Status.LeftOut), list("Warnings:", slices.Concat(d.Status.Warnings, podmodels.OnEarlierRevisions(d))))
 }
 
-func statusHead(d *v1alpha1.ModelDistribution, now time.Time) string {
+// useRows returns nothing if use is nil. The row of the image has the size.
+func useRows(use *nodeview.Use, now time.Time) [][]string {
+	if use == nil {
+		return nil
+	}
+	pods := use.PodsText()
+	if use.WaitingPods > 0 {
+		pods += fmt.Sprintf(", and %d waiting", use.WaitingPods)
+	}
+	rows := [][]string{{"Pods:", pods}, {"Nodes:", use.NodesText()}, {"Last used:", use.LastUsedText(now)}}
+	if text := nodeview.ReceivedText(use.Received); text != "" {
+		rows = append(rows, []string{"Received:", text})
+	}
+	return rows
+}
+
+func statusHead(d *v1alpha1.ModelDistribution, use *nodeview.Use, now time.Time) string {
 	rows := [][]string{
 		{"Name:", d.Namespace + "/" + d.Name},
 		{"Model:", string(d.Spec.ModelName) + ":" + string(d.Spec.ModelVersion)},
@@ -61,7 +138,9 @@ func statusHead(d *v1alpha1.ModelDistribution, now time.Time) string {
 	if text := imagesText(d); text != "" {
 		rows = append(rows, []string{"Engine:", text})
 	}
-	rows = append(rows, []string{"Phase:", string(phaseOf(d))}, []string{"Age:", ageText(d.CreationTimestamp, now)})
+	rows = append(rows, []string{"Phase:", string(phaseOf(d))})
+	rows = append(rows, useRows(use, now)...)
+	rows = append(rows, []string{"Age:", ageText(d.CreationTimestamp, now)})
 	switch observed := d.Status.ObservedGeneration; {
 	case observed == 0:
 		rows = append(rows, []string{"Stale:", "no controller has processed it yet"})

@@ -13,6 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
+	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 var update = flag.Bool("update", false, "rewrite the files of testdata")
@@ -69,16 +71,61 @@ func TestStatusPage(t *testing.T) {
 		"ready":   example(6, withAge(50*24*time.Hour), withPacking(v1alpha1.PackingStatus{TotalBytes: 16 << 30, DoneBytes: 16 << 30}), withRegistry(0, v1alpha1.RegistrySynced, 16<<30, "")),
 		"bad":     bad(),
 	} {
-		t.Run(name, func(t *testing.T) { golden(t, "status-"+name+".txt", statusPage(d, noon)) })
+		t.Run(name, func(t *testing.T) { golden(t, "status-"+name+".txt", statusPage(statusItem{d, nil}, noon)) })
 	}
 }
 
 func TestStatusTable(t *testing.T) {
-	all := []*v1alpha1.ModelDistribution{
-		bad(),
-		{ObjectMeta: metav1.ObjectMeta{Name: "new", Namespace: "team", CreationTimestamp: metav1.NewTime(noon)}, Spec: example(0).Spec},
+	fresh := &v1alpha1.ModelDistribution{
+		ObjectMeta: metav1.ObjectMeta{Name: "new", Namespace: "team", CreationTimestamp: metav1.NewTime(noon)}, Spec: example(0).Spec,
 	}
-	golden(t, "status-table.txt", statusTable(all, false, noon)+"\n"+statusTable(all, true, noon))
+	annotated := func(entry string, phase v1alpha1.Phase) *v1alpha1.ModelDistribution {
+		d := distributionFor(t, "team", entry)
+		d.CreationTimestamp, d.Status.Phase = metav1.NewTime(noon.Add(-50*24*time.Hour)), phase
+		return d
+	}
+	busy := &nodeview.Use{Bytes: 16 << 30, Pods: 12, WaitingPods: 1, Nodes: 3, Received: wire.Received{RegistryBytes: 16 << 30, PeerBytes: 32 << 30}}
+	settled := []statusItem{
+		{annotated("hf://Qwen/Qwen3-8B", v1alpha1.PhaseReady), busy},
+		{annotated("oci://r.example.com/a:v1", v1alpha1.PhaseIdle), &nodeview.Use{LastUsed: noon.Add(-30 * 24 * time.Hour)}},
+	}
+	partly := &nodeview.Use{Bytes: 16 << 30, Nodes: 2, MoreNodes: true, MorePods: true, Gaps: []string{"A cluster\x1b[2J is away."}}
+	moving := []statusItem{{bad(), partly}, {bad(), partly}, {fresh, &nodeview.Use{}}}
+	watched := []statusItem{{bad(), nil}, {fresh, nil}}
+	golden(t, "status-table.txt", joinParts(
+		StatusOptions{}.text("team", settled, noon), StatusOptions{All: true}.text("", moving, noon),
+		StatusOptions{}.text("team", watched, noon), StatusOptions{Name: "hf://Qwen/Qwen3-8B"}.text("team", settled[:1], noon)))
+}
+
+func TestGapLinesAreFew(t *testing.T) {
+	const want = "a\nb\n3 more reasons for unknown figures are in the output of --json.\n"
+	if got := gapLines([]string{"e", "a", "d", "a", "c", "b"}); got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestNodePages(t *testing.T) {
+	models := []wire.ModelUse{
+		{Name: "a.chat", Reference: "r/a@sha256:1", Bytes: 16 << 30}, {Name: "a.next", Reference: "r/a@sha256:2", Bytes: 4 << 30},
+		{Name: "b.chat", Reference: "r/b@sha256:1", Bytes: 16 << 30},
+	}
+	used := wire.NodeState{
+		Name: "gpu-2", Places: "MFD", Disk: wire.Disk{Size: 500 << 30, Free: 100 << 30, Stored: 50 << 30, Room: -5},
+		Uses:      []wire.NodeUse{{Model: 0, Pods: 2}, {Model: 2, LastUsed: noon.Add(-26 * time.Hour).Unix()}},
+		Transfers: []wire.Transfer{{Model: 1, Bytes: 1 << 30, Total: 4 << 30, Error: "no room"}},
+		Problems:  []wire.Problem{{Reason: "WrongClock", Message: "set it"}}, Received: wire.Received{PeerBytes: 17 << 30},
+	}
+	silent := wire.NodeState{Name: "gpu-2", Places: "?", Silent: true, Disk: used.Disk}
+	empty := wire.NodeState{Name: "gpu-10", Places: "---", Disk: wire.Disk{Size: 500 << 30, Free: 450 << 30, Room: 350 << 30}}
+	fleet := nodeview.Fleet{Clusters: []nodeview.Cluster{
+		{Name: "east", NodesReply: wire.NodesReply{Models: models, Nodes: []wire.NodeState{empty, used}}},
+		{Name: "west", NodesReply: wire.NodesReply{Models: models[:1], Nodes: []wire.NodeState{silent}}},
+	}}
+	pages := []string{nodesTable(fleet.Nodes())}
+	for _, n := range fleet.ModelsOn("gpu-2", nil) {
+		pages = append(pages, nodePage(n, noon))
+	}
+	golden(t, "status-nodes.txt", joinParts(pages...))
 }
 
 func TestSourceText(t *testing.T) {
@@ -106,7 +153,7 @@ func TestScreenPrintsChanges(t *testing.T) {
 		t.Helper()
 		out.Reset()
 		shown := d.DeepCopy()
-		if err := s.show(func(now time.Time) string { return statusPage(shown, now) }); err != nil {
+		if err := s.show(func(now time.Time) string { return statusPage(statusItem{shown, nil}, now) }); err != nil {
 			t.Fatal(err)
 		}
 		return out.String()

@@ -29,7 +29,7 @@ func TestUnsignedModel(t *testing.T) {
 		}
 		got := Describe(d)
 		if got.State != string(want.state) || got.Steps[1].State != want.step || !strings.HasSuffix(got.Summary, message) ||
-			!strings.Contains(statusPage(d, time.Time{}), message) {
+			!strings.Contains(statusPage(statusItem{d, nil}, time.Time{}), message) {
 			t.Errorf("%s: %+v", reason, got)
 		}
 		if settled, err := isSettled(d); err != nil || settled != (want.state == stateReady) {

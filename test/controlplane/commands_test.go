@@ -221,9 +221,10 @@ func (c *commands) status(t *testing.T) {
 	out, _, _ := c.run(t, "", "status", "-A")
 	squeezed := strings.Join(strings.Fields(out), " ")
 	for _, want := range []string{
-		"NAMESPACE NAME MODEL VERSION PHASE PACKED REGISTRIES CLUSTERS PRELOADED IN MEMORY AGE",
-		"default " + sampleName + " qwen3-8b v1 Distributing 100% 2/2 3/3 12/12 11/12",
-		"team fourth qwen3-8b fourth Pending - - - -",
+		"NAMESPACE NAME MODEL PHASE SIZE PODS NODES LAST USED PACKED REGISTRIES CLUSTERS PRELOADED IN MEMORY AGE",
+		"default " + sampleName + " qwen3-8b:v1 Distributing 16GiB ? ? ? 100% 2/2 3/3 12/12 11/12",
+		"team fourth qwen3-8b:fourth Pending - 0 0 - - - - -",
+		"Pods and nodes are not known: the namespace shoal-system has no Shoal",
 	} {
 		if !strings.Contains(squeezed, want) {
 			t.Errorf("%s\nwant: %s", out, want)
@@ -255,14 +256,14 @@ func (c *commands) status(t *testing.T) {
 func (c *commands) watch(t *testing.T) {
 	page, table := c.start(t, "", "status", "second", "--watch"), c.start(t, "", "status", "-w")
 	page.expect(t, "Phase: Pending")
-	table.expect(t, "third qwen3-8b third Pending - - - -")
+	table.expect(t, "third qwen3-8b:third Pending - - - -")
 	c.report(t, "second", v1alpha1.ModelDistributionStatus{
 		Phase: v1alpha1.PhasePacking, Packing: &v1alpha1.PackingStatus{TotalBytes: 16 << 30, DoneBytes: 4 << 30, BytesPerSecond: 128 << 20},
 		Summary: v1alpha1.Summary{Packed: "25%"},
 	})
 	page.expect(t, "Phase: Packing")
 	page.expect(t, "Packed: 25%, 4GiB of 16GiB, 128MiB/s, 96s left")
-	table.expect(t, "second qwen3-8b second Packing 25% - - -")
+	table.expect(t, "second qwen3-8b:second Packing 25% - - -")
 	for _, l := range []*lines{page, table} {
 		if err := l.cmd.Process.Signal(os.Interrupt); err != nil {
 			t.Fatal(err)

@@ -85,7 +85,7 @@ const (
 // MaxNodeUses is the maximum number of NodeUses in a NodesReply. Each node gets an equal share, but at least two.
 const MaxNodeUses = 20_000
 
-// NodeUse is the Use of a model that is on a node.
+// NodeUse is the Use of a model that is on a node, or has Pods there.
 type NodeUse struct {
 	// Model is an index into NodesReply.Models.
 	Model int   `json:"model"`

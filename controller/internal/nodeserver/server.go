@@ -70,14 +70,23 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	fleet := nodeview.Fleet{Version: s.Version}
+	ctx, cancel := r.Context(), func() {}
+	if r.URL.Query().Get("glance") == "true" {
+		ctx, cancel = context.WithTimeout(ctx, nodeview.GlanceWait)
+	}
+	defer cancel()
+	var members sync.WaitGroup
 	if s.Members != nil && r.URL.Query().Get("own") != "true" {
-		fleet.Clusters = s.askMembers(r.Context())
+		members.Go(func() { fleet.Clusters = s.askMembers(ctx) })
 	}
 	if s.Own != nil {
+		own := s.ownCluster(ctx)
+		members.Wait()
 		// With an engine, the hub's own cluster can be among the members.
 		fleet.Clusters = slices.DeleteFunc(fleet.Clusters, func(c nodeview.Cluster) bool { return c.Name == s.Cluster })
-		fleet.Clusters = append(fleet.Clusters, s.ownCluster(r.Context()))
+		fleet.Clusters = append(fleet.Clusters, own)
 	}
+	members.Wait()
 	slices.SortFunc(fleet.Clusters, func(a, b nodeview.Cluster) int { return cmp.Compare(a.Name, b.Name) })
 	w.Header().Set("Content-Type", "application/json")
 	var out io.Writer = w
@@ -90,9 +99,22 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(out).Encode(fleet) // fails only if the client is gone
 }
 
+// await returns a cluster, or an error in its place when ctx ends. The read then continues until its own
+// timeout, so that the next request finds the answer.
+func await(ctx context.Context, nodes *nodeview.Reused[nodeview.Cluster]) nodeview.Cluster {
+	answer := make(chan nodeview.Cluster, 1)
+	go func() { answer <- nodes.Get(ctx) }()
+	select {
+	case c := <-answer:
+		return c
+	case <-ctx.Done():
+		return nodeview.Cluster{Error: "it has not answered in time: run shoal doctor"}
+	}
+}
+
 // ownCluster returns the nodes of this cluster, with the problems that their container runtimes have.
 func (s *Server) ownCluster(ctx context.Context) nodeview.Cluster {
-	c := s.Own.Get(ctx)
+	c := await(ctx, s.Own)
 	c.Name, c.Own, c.ControllerVersion, c.Nodes = s.Cluster, true, s.Version, slices.Clone(c.Nodes)
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
@@ -127,7 +149,7 @@ func (s *Server) askMembers(ctx context.Context) []nodeview.Cluster {
 			if m, err := s.member(other); err != nil {
 				all[i] = unknown(other.Name, err)
 			} else {
-				all[i] = m.nodes.Get(ctx)
+				all[i] = await(ctx, m.nodes)
 			}
 			all[i].Name, all[i].Own = other.Name, false
 			return nil

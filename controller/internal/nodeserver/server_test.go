@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
@@ -64,4 +65,35 @@ func TestOnlyViewersSeeNodes(t *testing.T) {
 	if fleet, err = nodeview.Parse(get(viewer+nodeview.Audience, "?own=true").Body.Bytes()); err != nil || len(fleet.Clusters) != 1 {
 		t.Errorf("another hub gets %+v, %v", fleet, err)
 	}
+}
+
+// TestGlanceWaitsBriefly: a tracker that hangs does not hide the other clusters, and its late answer is kept.
+func TestGlanceWaitsBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		answer := make(chan struct{})
+		s := &Server{
+			Tokens: reviewer{}, Namespace: "ns", Cluster: "own", Version: "v1", Members: engine{},
+			Own: &nodeview.Reused[nodeview.Cluster]{Read: func(context.Context) (nodeview.Cluster, time.Duration) {
+				<-answer
+				return nodeview.Cluster{NodesReply: wire.NodesReply{Settled: true}}, time.Minute
+			}},
+		}
+		glance := func() []nodeview.Cluster {
+			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, nodeview.Path+"?glance=true", nil)
+			r.Header.Set(nodeview.TokenHeader, "system:serviceaccount:ns:shoal-viewer "+nodeview.Audience)
+			s.ServeHTTP(w, r)
+			fleet, err := nodeview.Parse(w.Body.Bytes())
+			if err != nil || len(fleet.Clusters) != 2 || !fleet.Clusters[0].Indirect {
+				t.Fatalf("%+v, %v", fleet, err)
+			}
+			return fleet.Clusters
+		}
+		if own := glance()[1]; own.Name != "own" || !strings.Contains(own.Error, "in time") {
+			t.Errorf("while the tracker hangs: %+v", own)
+		}
+		close(answer)
+		if own := glance()[1]; !own.Settled || own.Error != "" {
+			t.Errorf("after its answer: %+v", own)
+		}
+	})
 }

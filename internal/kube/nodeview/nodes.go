@@ -43,8 +43,8 @@ type NodeModel struct {
 type NodeModels struct {
 	Node
 	Models []NodeModel `json:"models"`
-	// OtherBytes belong to none of Models, such as those of deleted models and of container images. It
-	// is a lower bound, because models may share layers.
+	// OtherBytes is by how much Disk.Stored exceeds the sizes of Models, or 0 if one of these is not known.
+	// Deleted models, container images and unpacked files take such space.
 	OtherBytes int64 `json:"otherBytes,omitempty"`
 }
 
@@ -101,21 +101,27 @@ func (c *Cluster) modelsOn(n *wire.NodeState, known map[string]*v1alpha1.ModelDi
 	found := NodeModels{Node: c.node(n), Models: []NodeModel{}}
 	holders, stored, sizesKnown := c.countHolders(), map[string]int64{}, true
 	for k, use := range c.Models {
-		if wire.Place(n.Places[k]) == wire.PlaceNone {
-			continue
-		}
 		one := c.copyOn(n, k, holders[k])
 		m := NodeModel{Name: use.Name, State: one.State, Message: one.Message, Use: useOn(n, k), Copy: one}
-		if isComplete(one.Place) {
+		switch {
+		case one.Place == wire.PlaceNone && m.Pods == 0:
+			continue
+		case one.Place == wire.PlaceNone:
+			m.Message = "its Pods have an earlier revision, or a draft"
+		case strings.Contains(use.Name, "@"):
+			m.MorePods, m.Message = true, "an earlier revision, whose Pods count for the model"
+		}
+		if m.Bytes = use.Bytes; isComplete(one.Place) {
 			m.Nodes = 1
 		}
-		m.Bytes = use.Bytes
 		if d := known[use.Name]; d != nil {
 			m.correct(d)
 		}
 		found.Models = append(found.Models, m)
-		_, image, _ := strings.Cut(use.Reference, "@") // two models may have one image
-		stored[cmp.Or(image, use.Reference)], sizesKnown = m.Bytes, sizesKnown && m.Bytes > 0
+		if one.Place != wire.PlaceNone {
+			_, image, _ := strings.Cut(use.Reference, "@") // two models may have one image
+			stored[cmp.Or(image, use.Reference)], sizesKnown = m.Bytes, sizesKnown && m.Bytes > 0
+		}
 	}
 	if sizesKnown {
 		found.OtherBytes = found.Disk.Stored

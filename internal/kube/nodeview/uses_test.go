@@ -89,6 +89,17 @@ func TestModelsOnLargeNode(t *testing.T) {
 	}
 }
 
+func TestModelsOnNodeAfterRefresh(t *testing.T) {
+	fleet := Fleet{Clusters: []Cluster{{NodesReply: wire.NodesReply{
+		Models: []wire.ModelUse{{Name: "team.m"}, {Name: "team.m@0123456789ab"}, {Name: "team.other"}},
+		Nodes:  []wire.NodeState{{Name: "a", Places: "-D-", Uses: []wire.NodeUse{{Model: 0, Pods: 2}}}},
+	}}}}
+	got := fleet.ModelsOn("a", nil)[0].Models
+	if len(got) != 2 || got[0].PodsText() != "2" || !strings.Contains(got[0].Message, "earlier") || got[1].PodsText() != "?" {
+		t.Errorf("%+v", got)
+	}
+}
+
 func TestCompareNames(t *testing.T) {
 	want := []string{"", "gpu", "gpu-2", "gpu-2-a", "gpu-9", "gpu-10", "gpu-12", "gpu-100", "gpu-a", "ip-10-0-9-7", "ip-10-0-10-1"}
 	for i, a := range want {

@@ -72,6 +72,7 @@ failed:
   - {reference: "model-distribution-registry.cn-beijing.cr.aliyuncs.com/test/qwen3-8b:v1", state: Synced, bytes: 16400000000}
   clusters:
   - name: beijing
+    replica: default.qwen3-8b-v1
     ready: true
     nodes:
       wanted: 8
