@@ -36,6 +36,7 @@ func describeNodes(set *desiredSet, reports []*report, now time.Time) wire.Nodes
 	}
 	mirrors := make([]modelSummary, len(set.models))
 	progress := make([]*wire.ModelProgress, len(set.models)) // of one node, by model
+	twins := twinsIn(set)
 	transfersPerNode := max(2, wire.MaxTransfers/max(1, len(reports)))
 	for _, r := range reports {
 		matchModels(set, r, progress)
@@ -50,7 +51,7 @@ func describeNodes(set *desiredSet, reports []*report, now time.Time) wire.Nodes
 			reply.Mirrors = append(reply.Mirrors, node)
 			continue
 		}
-		node.Places = placesOn(set, r, progress, node.Silent)
+		node.Places = placesOn(set, twins, r, progress, node.Silent)
 		node.Uses = addPods(reply.Models, set, r, progress, node.Silent)
 		if !node.Silent {
 			node.Throttled, node.Transfers = r.Throttled, r.transfers(progress, transfersPerNode)
@@ -67,8 +68,19 @@ func describeNodes(set *desiredSet, reports []*report, now time.Time) wire.Nodes
 	return reply
 }
 
+// twinsIn returns for each model all models with its image.
+func twinsIn(set *desiredSet) [][]int {
+	twins := make([][]int, len(set.models))
+	for _, models := range set.byImage {
+		for _, k := range models {
+			twins[k] = models
+		}
+	}
+	return twins
+}
+
 // placesOn returns wire.NodeState.Places. progress is the result of matchModels.
-func placesOn(set *desiredSet, r *report, progress []*wire.ModelProgress, silent bool) string {
+func placesOn(set *desiredSet, twins [][]int, r *report, progress []*wire.ModelProgress, silent bool) string {
 	places := make([]byte, len(set.models))
 	for k := range places {
 		places[k] = byte(wire.PlaceNone)
@@ -88,8 +100,14 @@ func placesOn(set *desiredSet, r *report, progress []*wire.ModelProgress, silent
 		}
 	}
 	for k, m := range progress {
-		if m != nil {
-			mark(k, placeOf(m))
+		if m == nil {
+			continue
+		}
+		mark(k, placeOf(m))
+		for _, twin := range twins[k] { // r.Unused lacks an image that the node reports under another name
+			if progress[twin] == nil && m.State == stateReady {
+				mark(twin, placeOf(m))
+			}
 		}
 	}
 	return string(places)

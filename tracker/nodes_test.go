@@ -135,7 +135,7 @@ func TestUsesOfNodes(t *testing.T) {
 		nodes := []wire.NodeState{
 			{Name: "both", Places: "DD", Uses: []wire.NodeUse{{Pods: 2, LastUsed: now}}, Received: first},
 			{Name: "earlier-image", Places: "--", Uses: []wire.NodeUse{{Pods: 1, LastUsed: now}}},
-			{Name: "preloaded", Places: "D-", Received: second},
+			{Name: "preloaded", Places: "DD", Received: second},
 			{Name: "unused", Places: "DD", Uses: []wire.NodeUse{{Model: 1, LastUsed: 77}}},
 		}
 		if diff := cmp.Diff(models, got.Models) + cmp.Diff(nodes, got.Nodes); err != nil || diff != "" {
