@@ -70,24 +70,32 @@ type query struct {
 	same func(written, has *v1alpha1.ModelSource) bool
 }
 
+// parseQuery returns the query of Find.
 func parseQuery(what string) (query, error) {
+	// Parse drops @main, so only the text shows whether the user has written a revision.
+	if strings.ContainsAny(what, "@=") {
+		return parseExactly(what, sameChoice)
+	}
+	switch scheme, _, _ := strings.Cut(what, "://"); modeluse.Kind(scheme) {
+	case modeluse.OSS: // an annotation needs these options, but sameAddress ignores them
+		what += " region=any"
+	case modeluse.Azure:
+		what += " account=any"
+	}
+	return parseExactly(what, sameAddress)
+}
+
+// parseExactly takes a name, or sources with all that an annotation needs.
+func parseExactly(what string, same func(written, has *v1alpha1.ModelSource) bool) (query, error) {
 	if isName(what) {
-		return query{name: what}, nil
+		return query{name: what, same: same}, nil
 	}
 	models, err := modeluse.Parse(what)
-	if err != nil {
-		return query{}, err
-	}
-	q := query{same: sameChoice}
+	q := query{same: same}
 	for _, m := range models {
 		q.sources = append(q.sources, new(m.Spec("", "").ModelSource))
 	}
-	// Parse drops @main, so only the text shows whether the user has written a revision.
-	if len(models) == 1 && models[0].Revision == "" && models[0].String() == models[0].Address() &&
-		!strings.Contains(what, "@") {
-		q.same = sameAddress
-	}
-	return q, nil
+	return q, err
 }
 
 // isName reports whether what can only be the name of a ModelDistribution.
@@ -104,14 +112,15 @@ func (q query) filter(all []*v1alpha1.ModelDistribution) (found []*v1alpha1.Mode
 	return found
 }
 
-// sameAddress ignores the revision on a model hub, and the region and endpoint of a bucket.
+// sameAddress ignores the default revision on a model hub, and the region and endpoint of a bucket.
 func sameAddress(written, has *v1alpha1.ModelSource) bool {
 	if written.HuggingFace == nil && written.ModelScope == nil {
 		return sourceText(written) == sourceText(has)
 	}
-	a, _, _ := strings.Cut(sourceText(written), "@")
-	b, _, _ := strings.Cut(sourceText(has), "@")
-	return strings.EqualFold(a, b) // as on the model hubs
+	name, revision, _ := strings.Cut(sourceText(written), "@")
+	hasName, hasRevision, _ := strings.Cut(sourceText(has), "@")
+	isAny := revision == "main" || revision == "master" // the address of a web page may name another one
+	return strings.EqualFold(name, hasName) && (isAny || revision == hasRevision) && hasChosenFiles(written, has)
 }
 
 // sameOrigin ignores the choice of files.
@@ -119,11 +128,15 @@ func sameOrigin(written, has *v1alpha1.ModelSource) bool {
 	return sources.Origin(written) == sources.Origin(has)
 }
 
-// sameChoice is sameOrigin, but the files must be those that the user has chosen, if any.
 func sameChoice(written, has *v1alpha1.ModelSource) bool {
+	return sameOrigin(written, has) && hasChosenFiles(written, has)
+}
+
+// hasChosenFiles compares only the choices that the user has written.
+func hasChosenFiles(written, has *v1alpha1.ModelSource) bool {
 	agree := func(written, has []v1alpha1.Glob) bool {
 		return len(written) == 0 || slices.Equal(written, slices.Sorted(slices.Values(has)))
 	}
-	return sameOrigin(written, has) && agree(written.Include, has.Include) && agree(written.Exclude, has.Exclude) &&
+	return agree(written.Include, has.Include) && agree(written.Exclude, has.Exclude) &&
 		(written.Quantization == "" || strings.EqualFold(written.Quantization, has.Quantization))
 }

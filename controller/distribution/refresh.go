@@ -61,13 +61,12 @@ func (c *Client) requestRefresh(ctx context.Context, what string, undo bool, out
 }
 
 func chooseToRefresh(all []*v1alpha1.ModelDistribution, what string) ([]*v1alpha1.ModelDistribution, error) {
-	q, err := parseQuery(what)
+	// The models of one source move together, whichever files they choose.
+	q, err := parseExactly(what, sameOrigin)
 	if err != nil {
 		return nil, err
 	}
 	all = slices.DeleteFunc(all, func(d *v1alpha1.ModelDistribution) bool { return !modeluse.IsGenerated(d) })
-	// The models of one source move together, whichever files they choose.
-	q.same = sameOrigin
 	if named := q.filter(all); isName(what) && len(named) == 1 {
 		q.sources = append(q.sources, &named[0].Spec.ModelSource)
 		if isPinned(named[0]) { // only its packing rules can change
