@@ -1,10 +1,11 @@
-// Package podvolume asks a peer for the inline volume of a Pod, as the kubelet does. Tests and
+// Package podvolume asks a peer for the volume of a Pod, as the kubelet does. Tests and
 // benchmarks without a cluster use it.
 package podvolume
 
 import (
 	"context"
 	"path/filepath"
+	"strconv"
 	"time"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
@@ -21,7 +22,8 @@ import (
 type Volume struct {
 	Kubelet   string // the peer's --kubelet-dir, which has a folder "pods"
 	Name      string
-	Image     string // reference
+	Image     string // reference, for an inline volume
+	Model     string // name of a ModelReplica, for a claim
 	Namespace string // of the Pod; may be ""
 }
 
@@ -36,7 +38,8 @@ func (v Volume) Mount(ctx context.Context) error {
 			AccessType: &spec.VolumeCapability_Mount{Mount: &spec.VolumeCapability_MountVolume{}},
 		},
 		VolumeContext: map[string]string{
-			"csi.storage.k8s.io/ephemeral": "true", "csi.storage.k8s.io/pod.namespace": v.Namespace, "image": v.Image,
+			"csi.storage.k8s.io/ephemeral": strconv.FormatBool(v.Model == ""), "image": v.Image, "model": v.Model,
+			"csi.storage.k8s.io/pod.namespace": v.Namespace, "csi.storage.k8s.io/pod.name": v.Name,
 		},
 	}
 	return v.call(ctx, func(ctx context.Context, driver spec.NodeClient) error {
