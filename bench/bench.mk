@@ -137,7 +137,7 @@ bench-fleet: bin/shoal tools #: measure a hub with 50 clusters
 	@go run ./bench/fleet $(ARGS)
 
 # Measures tracker, mirror and controller with 200 and 2,000 simulated nodes, in about 25 minutes. Needs 12 GiB, and no root.
-# make bench-scale ARGS="--nodes 1000 --only-idle"
+# make bench-scale ARGS="--nodes 1000 --only-idle", or ARGS="--nodes 2000 --only-status"
 .PHONY: bench-scale
 bench-scale: bin/shoal tools #: measure thousands of nodes and models
 	@go run ./bench/scale $(ARGS)

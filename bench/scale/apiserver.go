@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -42,7 +43,7 @@ func (s *apiServer) connect(ctx context.Context, tools, dir string) (err error) 
 	for _, line := range []string{
 		"create -f charts/shoal/files/crds", "wait --for=condition=Established crd --all",
 		"create namespace shoal-system", "create namespace " + namespace,
-		"create serviceaccount default -n " + namespace,
+		"create serviceaccount default -n " + namespace, "create serviceaccount shoal-viewer -n shoal-system",
 	} {
 		args := append(strings.Fields(line), "--kubeconfig", s.control.Kubeconfig(cluster.Admin), "--cache-dir", dir)
 		out, err := exec.CommandContext(ctx, filepath.Join(tools, "kubectl"), args...).CombinedOutput()
@@ -52,7 +53,8 @@ func (s *apiServer) connect(ctx context.Context, tools, dir string) (err error) 
 	}
 	scheme, config := runtime.NewScheme(), s.control.Config()
 	config.QPS = -1
-	if err := errors.Join(clientgoscheme.AddToScheme(scheme), shoalv1alpha1.AddToScheme(scheme)); err != nil {
+	kinds := runtime.NewSchemeBuilder(clientgoscheme.AddToScheme, shoalv1alpha1.AddToScheme, v1alpha1.AddToScheme)
+	if err := kinds.AddToScheme(scheme); err != nil {
 		return err
 	}
 	s.Client, err = client.New(config, client.Options{Scheme: scheme})
@@ -74,6 +76,18 @@ func inParallel(n int, do func(i int) error) error {
 
 func modelName(i int) string { return fmt.Sprintf("model-%04d", i) }
 
+func adapterName(i int) string { return fmt.Sprintf("adapter-%04d", i) }
+
+// shareAuthority stores the certificate authority of a folder for the controller's --ca-secret.
+func (s *apiServer) shareAuthority(ctx context.Context, dir string) error {
+	cert, certErr := os.ReadFile(filepath.Join(dir, "ca.crt"))
+	key, keyErr := os.ReadFile(filepath.Join(dir, "ca.key"))
+	return errors.Join(certErr, keyErr, s.Create(ctx, &corev1.Secret{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shoal-system", Name: authoritySecret}, Type: corev1.SecretTypeTLS,
+		Data: map[string][]byte{corev1.TLSCertKey: cert, corev1.TLSPrivateKeyKey: key},
+	}))
+}
+
 // fill creates the nodes, models, adapters and Pods. One Pod on each node mounts a model.
 func (s *apiServer) fill(ctx context.Context, cfg config) error {
 	return errors.Join(
@@ -84,7 +98,7 @@ func (s *apiServer) fill(ctx context.Context, cfg config) error {
 			return s.Create(ctx, r)
 		}),
 		inParallel(cfg.Adapters, func(i int) error {
-			r := newReplica(fmt.Sprintf("adapter-%04d", i))
+			r := newReplica(adapterName(i))
 			r.Annotations = map[string]string{shoalv1alpha1.LabelsAnnotation: fmt.Sprint("group=", i/groupSize)}
 			return s.Create(ctx, r)
 		}),

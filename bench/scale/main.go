@@ -9,6 +9,8 @@
 // For each node, the cluster has one adapter and ten Pods, and for ten nodes one model of 16 layers.
 // A node preloads four models on average, and selects 100 adapters of two layers.
 //
+// For shoal status, the benchmark writes a ModelDistribution for each of them, as a hub would.
+//
 // The last line of the output is a JSON array with a result for each size.
 package main
 
@@ -36,8 +38,8 @@ type config struct {
 	Adapters int `json:"adapters"`
 	Pods     int `json:"pods"`
 
-	shoal, tools string
-	onlyIdle     bool
+	shoal, tools         string
+	onlyIdle, onlyStatus bool
 }
 
 // result is what was measured at one size.
@@ -55,6 +57,8 @@ type result struct {
 	// ScaleUpCPUSeconds is what the controller uses while 500 Pods start.
 	ScaleUpCPUSeconds float64            `json:"scale_up_cpu_seconds,omitempty"`
 	Restarts          map[string]restart `json:"restarts,omitempty"`
+	// StatusSeconds is the longest of three runs of shoal status -A.
+	StatusSeconds float64 `json:"status_seconds,omitempty"`
 }
 
 // load is what a process needs on average. PeakMiB counts from its start.
@@ -89,6 +93,7 @@ func run(ctx context.Context) error {
 	sizes := flag.String("nodes", "200,2000", "numbers of nodes, each a multiple of 100")
 	podsPerNode := flag.Int("pods-per-node", 10, "running Pods on each node")
 	flag.BoolVar(&cfg.onlyIdle, "only-idle", false, "measure only the idle components")
+	flag.BoolVar(&cfg.onlyStatus, "only-status", false, "measure only shoal status -A")
 	flag.StringVar(&cfg.shoal, "shoal", "bin/shoal", "the program")
 	flag.StringVar(&cfg.tools, "tools", "bin/tools", "the folder of make tools")
 	flag.Parse()
@@ -109,7 +114,7 @@ func run(ctx context.Context) error {
 		all = append(all, r)
 	}
 	slices.SortFunc(all, func(a, b result) int { return a.Nodes - b.Nodes })
-	if len(all) > 1 && !cfg.onlyIdle {
+	if len(all) > 1 && !cfg.onlyIdle && !cfg.onlyStatus {
 		small, large := all[0], all[len(all)-1]
 		fmt.Printf("the controller needs %.1f times the memory, and %.1f times the CPU for new Pods\n",
 			large.Idle[controller].PeakMiB/small.Idle[controller].PeakMiB,

@@ -38,9 +38,15 @@ func measure(ctx context.Context, cfg config) (result, error) {
 	ctx, r.fail = context.WithCancelCause(ctx)
 	defer r.running.Wait()
 	defer r.fail(nil)
-	steps := []func(context.Context, *result) error{r.setUp, r.measureIdle}
-	if !cfg.onlyIdle {
-		steps = append(steps, r.measureBytes, r.measureDeletion, r.measureScaleUp, r.measureRestarts)
+	steps := []func(context.Context, *result) error{r.setUp}
+	switch {
+	case cfg.onlyStatus:
+		steps = append(steps, r.measureStatus)
+	case cfg.onlyIdle:
+		steps = append(steps, r.measureIdle)
+	default:
+		steps = append(steps, r.measureIdle, r.measureBytes, r.measureDeletion, r.measureScaleUp,
+			r.measureRestarts, r.measureStatus)
 	}
 	for _, step := range steps {
 		err := step(ctx, &out)
@@ -62,7 +68,10 @@ func await(ctx context.Context, every time.Duration, check func(context.Context)
 
 func (r *region) setUp(ctx context.Context, _ *result) error {
 	began := time.Now()
-	if err := errors.Join(r.api.connect(ctx, r.tools, r.dir), r.prepare(ctx)); err != nil {
+	if err := r.api.connect(ctx, r.tools, r.dir); err != nil {
+		return err
+	}
+	if err := r.prepare(ctx); err != nil {
 		return err
 	}
 	r.running.Go(func() { r.fail(r.api.watched.Start(ctx)) })

@@ -174,7 +174,7 @@ func (n *node) announce(ctx context.Context) error {
 
 func (n *node) report(ctx context.Context) error {
 	p := wire.Progress{Node: nodeName(n.index), FetchesImages: true}
-	p.Disk = wire.Disk{Size: 4e12, Free: rand.Int64N(1e12), Room: 5e11, WriteRate: 1e9, LinkRate: 3e9}
+	p.Disk = wire.Disk{Size: 4e12, Free: rand.Int64N(1e12), Stored: 3e12, Room: 5e11, WriteRate: 1e9, LinkRate: 3e9}
 	add := func(m wire.DesiredModel, inMemory bool) {
 		ready := wire.ModelProgress{Name: m.Name, Reference: m.Reference, State: "Ready", Bytes: 8e10, Total: 8e10}
 		ready.Digest = m.Reference[len(m.Reference)-len("sha256:")-64:]
@@ -192,6 +192,9 @@ func (n *node) report(ctx context.Context) error {
 	}
 	for _, m := range n.desired.Load().Models {
 		add(m, n.fleet.inMemory.Load())
+	}
+	for _, m := range slices.Concat(n.selected.Load().Models, n.desired.Load().Models) {
+		p.Uses = append(p.Uses, wire.Use{Model: m.Name, Pods: 1})
 	}
 	for _, image := range n.desired.Load().PodImages {
 		p.Images = append(p.Images, wire.ImageProgress{Reference: image, State: wire.ImagePulled})

@@ -26,12 +26,14 @@ import (
 const (
 	tracker, mirror, controller = "tracker", "mirror", "controller"
 	clusterName, registryHost   = "large", "registry.example.com"
+	authoritySecret             = "authority"
 )
 
 // region has everything that runs for one size.
 type region struct {
 	config
 	dir, trackerURL string
+	controllerAddr  string
 	api             *apiServer
 	nodes           nodes
 	flags           map[string][]string // by component
@@ -43,14 +45,14 @@ type region struct {
 
 // prepare creates the certificates and flags of the components, and starts the registry.
 func (r *region) prepare(ctx context.Context) error {
-	free, err := ports.Reserve(ctx, 1)
+	free, err := ports.Reserve(ctx, 2)
 	if err != nil {
 		return err
 	}
 	registry := httptest.NewServer(http.HandlerFunc(serveManifest))
 	context.AfterFunc(ctx, registry.Close)
 	address := fmt.Sprint("127.0.0.1:", free[0])
-	r.trackerURL = "https://" + address
+	r.trackerURL, r.controllerAddr = "https://"+address, fmt.Sprint("127.0.0.1:", free[1])
 	r.flags = map[string][]string{
 		tracker: {"--listen", address},
 		mirror: {
@@ -59,10 +61,11 @@ func (r *region) prepare(ctx context.Context) error {
 		},
 		controller: {
 			"--tracker", r.trackerURL, "--hub=false", "--steer-pods", "--cluster-name", clusterName,
-			"--kubeconfig", r.api.control.Kubeconfig(cluster.Admin),
+			"--kubeconfig", r.api.control.Kubeconfig(cluster.Admin), "--listen", r.controllerAddr, "--ca-secret", authoritySecret,
 		},
 	}
-	err = certs.CreateCA(filepath.Join(r.dir, "ca"))
+	ca := filepath.Join(r.dir, "ca")
+	err = errors.Join(certs.CreateCA(ca), r.api.shareAuthority(ctx, ca))
 	for name := range r.flags {
 		dir, issueErr := r.issue(certs.Role(name), "")
 		r.flags[name] = append(r.flags[name], "--certs", dir, "--admin=127.0.0.1:0", "--pprof")
