@@ -23,6 +23,7 @@ package distribution
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -50,6 +51,7 @@ type Client struct {
 	ShoalNamespace string
 
 	config        *rest.Config
+	api           rest.Interface
 	distributions dynamic.NamespaceableResourceInterface
 	retained      dynamic.NamespaceableResourceInterface
 	// namespace is where objects without a namespace belong. If fixed is true, objects of other namespaces are an error,
@@ -61,12 +63,14 @@ type Client struct {
 // NewClient returns a Client without connecting to the hub. Objects without a namespace belong to namespace. If fixed is
 // true, objects of other namespaces are an error.
 func NewClient(config *rest.Config, namespace string, fixed bool) (*Client, error) {
-	client, err := dynamic.NewForConfig(config)
+	api, err := rest.UnversionedRESTClientFor(dynamic.ConfigFor(config))
 	if err != nil {
 		return nil, err
 	}
+	client := dynamic.New(api)
 	return &Client{
 		config:        config,
+		api:           api,
 		distributions: client.Resource(v1alpha1.GroupVersion().WithResource("modeldistributions")),
 		retained:      client.Resource(shoalv1alpha1.GroupVersion().WithResource("retainedimages")),
 		namespace:     namespace, fixed: fixed,
@@ -105,25 +109,29 @@ func (c *Client) All(ctx context.Context) ([]*v1alpha1.ModelDistribution, error)
 
 // list returns the selected ModelDistributions, sorted by namespace and name. A watch can continue from version.
 func (c *Client) list(ctx context.Context, s selection) (all []*v1alpha1.ModelDistribution, version string, err error) {
-	found, err := c.distributions.Namespace(s.namespace).List(ctx, s.options())
-	if err != nil {
-		return nil, "", readable(err)
-	}
-	all, err = decodeList(found)
-	return all, found.GetResourceVersion(), err
+	all, version, err = c.readList(ctx, s)
+	return all, version, readable(err)
 }
 
-// decodeList returns the items of a list, sorted by namespace and name.
-func decodeList(found *unstructured.UnstructuredList) (all []*v1alpha1.ModelDistribution, err error) {
+// readList is list with the API server's own error. It decodes the answer itself: the dynamic client
+// needs a second for 2,000 objects.
+func (c *Client) readList(ctx context.Context, s selection) (all []*v1alpha1.ModelDistribution, version string, err error) {
+	answer := c.api.Get().AbsPath("/apis", v1alpha1.GroupVersion().String()).
+		NamespaceIfScoped(s.namespace, s.namespace != "").Resource("modeldistributions").
+		Param("fieldSelector", s.options().FieldSelector).SetHeader("Accept", "application/json").Do(ctx)
+	if err := answer.Error(); err != nil {
+		return nil, "", err
+	}
+	raw, _ := answer.Raw() // it has the same error
+	var found v1alpha1.ModelDistributionList
+	if err := json.Unmarshal(raw, &found); err != nil {
+		return nil, "", fmt.Errorf("the list of ModelDistributions: %w", err)
+	}
 	for i := range found.Items {
-		d, err := decode(&found.Items[i])
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, d)
+		all = append(all, tidy(&found.Items[i]))
 	}
 	slices.SortFunc(all, byName)
-	return all, nil
+	return all, found.ResourceVersion, nil
 }
 
 // follow calls show with the selected ModelDistributions, at once and after each change, until show is done or fails.
@@ -195,13 +203,18 @@ func byName(a, b *v1alpha1.ModelDistribution) int {
 	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 }
 
-// decode converts o, resolves earlier names of fields, and drops the managed fields, which nobody wants to see.
+// decode converts o, and tidies it.
 func decode(o *unstructured.Unstructured) (*v1alpha1.ModelDistribution, error) {
 	var d v1alpha1.ModelDistribution
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &d); err != nil {
 		return nil, fmt.Errorf("modeldistribution %s/%s: %w", o.GetNamespace(), o.GetName(), err)
 	}
+	return tidy(&d), nil
+}
+
+// tidy resolves earlier names of fields, and drops the managed fields, which nobody wants to see.
+func tidy(d *v1alpha1.ModelDistribution) *v1alpha1.ModelDistribution {
 	d.ManagedFields = nil
 	d.Spec.ResolveAliases()
-	return &d, nil
+	return d
 }

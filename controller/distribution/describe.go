@@ -179,13 +179,8 @@ func (c *Client) Get(ctx context.Context, name string) (*v1alpha1.ModelDistribut
 // returns those of one namespace, and its name. The name is also returned with an error.
 func (c *Client) Visible(ctx context.Context) (all []*v1alpha1.ModelDistribution, namespace string, err error) {
 	if !c.fixed {
-		found, err := c.distributions.List(ctx, metav1.ListOptions{})
-		switch {
-		case err == nil:
-			all, err = decodeList(found)
-			return all, "", err
-		case !apierrors.IsForbidden(err):
-			return nil, "", readable(err)
+		if all, _, err = c.readList(ctx, selection{}); !apierrors.IsForbidden(err) {
+			return all, "", readable(err)
 		}
 	}
 	all, _, err = c.list(ctx, selection{namespace: c.namespace})
