@@ -16,8 +16,8 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/testkit/testbed/serviceproxy"
 	"github.com/shoal-project/shoal/test/cluster"
+	"github.com/shoal-project/shoal/test/serviceproxy"
 )
 
 // reuseTime is longer than the controller reuses the tracker's list of nodes.

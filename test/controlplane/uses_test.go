@@ -17,8 +17,8 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/podvolume"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"
-	"github.com/shoal-project/shoal/internal/testkit/testbed/serviceproxy"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
+	"github.com/shoal-project/shoal/test/serviceproxy"
 )
 
 // usedRegion is a cluster with a hub, a tracker, a mirror and two peers that mount volumes.
