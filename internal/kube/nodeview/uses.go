@@ -80,6 +80,9 @@ func (f Fleet) UseOf(d *v1alpha1.ModelDistribution) Use {
 // correct applies what only the ModelDistribution shows.
 func (u *Use) correct(d *v1alpha1.ModelDistribution) {
 	u.Bytes = cmp.Or(d.Status.Bytes, u.Bytes) // nodes report no size for a copy that nothing uses
+	if p := d.Status.Packing; p != nil {
+		u.Bytes = cmp.Or(u.Bytes, p.TotalBytes)
+	}
 	if u.Pods == 0 && u.LastUsed.Before(d.CreationTimestamp.Time) {
 		u.LastUsed = time.Time{} // that was an earlier model with this name
 	}

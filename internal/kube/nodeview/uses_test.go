@@ -35,6 +35,11 @@ func TestUseOf(t *testing.T) {
 		"used under the same name":  {func(w world) { usedIn(w.east, 101) }, "1GiB 0 4 -", ""},
 		"used on a node that left":  {func(w world) { usedIn(w.east, 30); unusedSince(w, 2) }, "1GiB 0 4 2h ago", ""},
 		"idle":                      {func(w world) { unusedSince(w, 72); w.d.Status = v1alpha1.ModelDistributionStatus{} }, "- 0 0 3d ago", ""},
+		"being packed": {
+			func(w world) {
+				w.d.Status = v1alpha1.ModelDistributionStatus{Packing: &v1alpha1.PackingStatus{TotalBytes: 2 << 30}}
+			}, "2GiB 0 0 -", "",
+		},
 		"no replica in a lost cluster": {
 			func(w world) { w.d.Status.Clusters[1].Replica, *w.west = "", Cluster{Name: "west", Error: "away"} }, "1GiB 0 2 -", "",
 		},
