@@ -23,7 +23,7 @@ func demoCommand() *cobra.Command {
 The demo generates a model, or copies the one of --model, and pushes it to its own registry, whose uplink is limited. Then
 it starts a tracker, a mirror and the nodes as separate processes that use mutual TLS. Each byte leaves the registry
 once; the nodes fetch different pieces and exchange them. After that, one file of the model changes, and only this file is
-transferred for the second version.`,
+transferred for the second version. With --model, a file below 16 MiB is transferred with the other small files of its folder.`,
 		Example: "  shoal demo\n  shoal demo --open --uplink 20MiB\n  shoal demo --nodes 8 --size 2GiB --uplink 100MiB\n  shoal demo --model ./qwen3-8b --json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

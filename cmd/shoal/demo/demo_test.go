@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/model"
 )
 
 // checkSafetensors checks the format of a file: the length of the header, the header, and tensors that fill the rest of the file.
@@ -44,6 +45,19 @@ func TestListenAddress(t *testing.T) {
 	for _, other := range []string{"", "listening", `{"msg":"listening","what":"admin","addr":"x"}`} {
 		if got := listenAddress([]byte(other), "swarm"); got != "" {
 			t.Errorf("%s: got %q", other, got)
+		}
+	}
+}
+
+// Small files of one folder share a layer. Version 2 would then send all of a small model again.
+func TestVersion2ChangesOneSmallLayer(t *testing.T) {
+	for _, size := range []int64{minModel, 64 << 20, 512 << 20} {
+		var files []model.File
+		for i := range shards {
+			files = append(files, model.File{Path: shardName(i), Size: size / shards})
+		}
+		if layers, _, err := model.PlanLayers(files); err != nil || len(layers) != shards {
+			t.Errorf("--size %d: %d layers for %d files: %v", size, len(layers), shards, err)
 		}
 	}
 }

@@ -82,9 +82,9 @@ func writeModel(ctx context.Context, dir string, size int64) error {
 	return nil
 }
 
-func shardName(i int) string {
-	return fmt.Sprintf("model-%05d-of-%05d.safetensors", i+1, shards)
-}
+// shardName gives each file a folder, and so a layer, of its own. Files below 16 MiB in one folder would share a
+// layer, and version 2 would send all of them again.
+func shardName(i int) string { return fmt.Sprintf("part-%d/model.safetensors", i+1) }
 
 // tensorsOf returns the two matrices of a safetensors file of about size bytes.
 func tensorsOf(shard int, size int64) map[string]tensor {
@@ -103,7 +103,11 @@ func writeShard(dir string, i int, size int64, version byte) (err error) {
 	if err != nil {
 		return err
 	}
-	f, err := os.Create(filepath.Join(dir, shardName(i)))
+	name := filepath.Join(dir, shardName(i))
+	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+		return err
+	}
+	f, err := os.Create(name)
 	if err != nil {
 		return err
 	}
