@@ -4,18 +4,22 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
 // Description is what Status and Explain say about a ModelDistribution, for the web page, metrics and shoal doctor.
 type Description struct {
 	Phase v1alpha1.Phase
+	// Version is spec.modelVersion. The model of an annotation keeps that when it is refreshed, so it has its revision.
+	Version string
 	// State is one of States. Summary and Advice are the sentences of Explain.
 	State, Summary, Advice string
 	// Steps are the way of the model: source, image, registries, clusters and nodes.
@@ -42,13 +46,20 @@ const (
 	StepDone    StepState = "done"
 	StepWaiting StepState = "waiting" // it takes time, or waits for an earlier step
 	StepBlocked StepState = "blocked" // a person has to correct something
+	StepUnused  StepState = "unused"  // nothing has reached it, and nothing has to
+	StepUnknown StepState = "unknown"
 )
 
 // Describe returns the description of d.
 func Describe(d *v1alpha1.ModelDistribution) Description {
 	f := explain(d)
+	version := string(d.Spec.ModelVersion)
+	if modeluse.IsGenerated(d) {
+		version = fmt.Sprintf("%.12s", strings.TrimPrefix(d.Status.Revision, "sha256:"))
+	}
 	return Description{
-		Phase: phaseOf(d), State: string(f.State), Summary: table.OneLine(f.Summary), Advice: table.OneLine(f.Advice),
+		Phase: phaseOf(d), Version: version,
+		State: string(f.State), Summary: table.OneLine(f.Summary), Advice: table.OneLine(f.Advice),
 		Steps: []Step{sourceStep(d, f), imageStep(d, f), registriesStep(d), clustersStep(d), nodesStep(d)},
 	}
 }
@@ -143,7 +154,7 @@ func nodesStep(d *v1alpha1.ModelDistribution) Step {
 		step.Lines = failures // the condition only counts them
 	}
 	if have, wanted := countPreloaded(d); wanted > 0 {
-		count := fmt.Sprintf("%d of %s have it %s", have, table.Count(wanted, "node", "nodes"), tierText(d))
+		count := table.NodesHave(have, wanted) + " it " + tierText(d)
 		step.Lines = slices.Insert(step.Lines, 0, count+prefixed(", and ", imagesText(d)))
 	} else if step.State == StepDone {
 		step.Lines = []string{"no node has to preload it"}

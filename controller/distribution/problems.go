@@ -99,13 +99,13 @@ func findReady(d *v1alpha1.ModelDistribution) *finding {
 	if c == nil || c.Status != metav1.ConditionTrue || d.Status.ObservedGeneration < d.Generation {
 		return nil
 	}
-	summary := "It is Ready: " + table.Count(len(d.Status.Registries), "registry", "registries")
+	summary := "It is Ready: " + table.Count(len(d.Status.Registries), "registry has it", "registries have it")
 	if n := len(d.Status.Clusters); n > 0 {
-		summary += " and " + table.Count(n, "cluster", "clusters")
+		summary = fmt.Sprintf("It is Ready: %s and %s have it",
+			table.Count(len(d.Status.Registries), "registry", "registries"), table.Count(n, "cluster", "clusters"))
 	}
-	summary += " have it"
 	if have, wanted := countPreloaded(d); wanted > 0 {
-		summary += fmt.Sprintf(", and %d of %s have it %s", have, table.Count(wanted, "node", "nodes"), tierText(d))
+		summary += ", and " + table.NodesHave(have, wanted) + " it " + tierText(d)
 	}
 	summary += prefixed(". ", imagesText(d))
 	f := &finding{State: stateReady, Summary: summary + "." + noPreference(d) + notDurable(d) + signatureWarning(d)}
@@ -344,7 +344,7 @@ func imagesText(d *v1alpha1.ModelDistribution) string {
 		have, wanted = have+int(in.Nodes.WithImages), wanted+int(in.Nodes.Wanted)
 	}
 	images := table.Count(len(c.PreloadConfig.Images), "container image", "container images")
-	return fmt.Sprintf("%d of %s have its %s", have, table.Count(wanted, "node", "nodes"), images)
+	return table.NodesHave(have, wanted) + " its " + images
 }
 
 // preloadedIn returns how many nodes of a cluster have the model at the wanted tier.

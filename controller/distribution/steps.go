@@ -123,7 +123,7 @@ func findPreloading(d *v1alpha1.ModelDistribution) *finding {
 	have, wanted := countPreloaded(d)
 	f := &finding{
 		State: stateWaiting, Evidence: untrue(d, v1alpha1.ConditionPreloaded),
-		Summary: fmt.Sprintf("%d of %s have it %s. The others do not have it yet.", have, table.Count(wanted, "node", "nodes"), tierText(d)),
+		Summary: table.NodesHave(have, wanted) + " it " + tierText(d) + ". The others do not have it yet.",
 	}
 	for _, c := range d.Status.Clusters {
 		if preloadedIn(d, c.Nodes) < c.Nodes.Wanted {

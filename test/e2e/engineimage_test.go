@@ -147,7 +147,7 @@ func TestImageBesideModel(t *testing.T) {
 		"--docker-username=alice", "--docker-password=earlier")
 	e.preload("expired", "no-node", "wrong", private)
 	e.preload("free", preloading.Name, "alice", public, private)
-	e.explains("free", "1 of 1 node have its 2 container images")
+	e.explains("free", "1 of 1 node has its 2 container images")
 	second := e.create(withEngine(timer("private", other.Name, inline(model, "held")), private))
 	third := e.create(withEngine(timer("unnamed", other.Name, claim("held")), unnamed))
 	hears(t, e.client, second, private+" is on the node's disk")

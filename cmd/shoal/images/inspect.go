@@ -67,8 +67,9 @@ func printImage(w io.Writer, asJSON bool, reference string, image *model.Image, 
 			rows = append(rows, []string{table.Digest(l.Digest.String()), table.Bytes(f.Size), f.Path, table.Digest(f.SHA256.String())})
 		}
 	}
-	_, err := fmt.Fprintf(w, "%s@%s\n%d layers, %d files, %s\n%s\n%s",
-		reference, image.Digest(), len(image.Layers), files, table.Bytes(size), metadataLines(metadata), table.Text(rows))
+	_, err := fmt.Fprintf(w, "%s@%s\n%s, %s, %s\n%s\n%s", reference, image.Digest(),
+		table.Count(len(image.Layers), "layer", "layers"), table.Count(files, "file", "files"),
+		table.Bytes(size), metadataLines(metadata), table.Text(rows))
 	return err
 }
 
@@ -103,6 +104,7 @@ func printOrdinaryImage(ctx context.Context, w io.Writer, asJSON bool, repo *reg
 	for _, l := range image.Layers {
 		rows = append(rows, []string{table.Digest(l.Digest.String()), table.Bytes(l.Size), l.MediaType})
 	}
-	_, err = fmt.Fprintf(w, "%s@%s\n%d layers, %s\n%s\n\n%s", reference, image.Manifest.Digest, len(image.Layers), table.Bytes(image.Size()), note, table.Text(rows))
+	_, err = fmt.Fprintf(w, "%s@%s\n%s, %s\n%s\n\n%s", reference, image.Manifest.Digest,
+		table.Count(len(image.Layers), "layer", "layers"), table.Bytes(image.Size()), note, table.Text(rows))
 	return err
 }

@@ -139,7 +139,7 @@ func printPushed(cmd *cobra.Command, reference string, res *publish.PackResult, 
 		"digest": res.Image.Index.Digest, "layers": len(res.Image.Layers),
 		"layers_reused": res.LayersReused, "bytes_read": res.BytesRead, "bytes_sent": res.BytesSent,
 	}
-	text := fmt.Sprintf("%s: %d layers%s, %s read, %s sent\n", reference, len(res.Image.Layers), reused,
+	text := fmt.Sprintf("%s: %s%s, %s read, %s sent\n", reference, table.Count(len(res.Image.Layers), "layer", "layers"), reused,
 		table.Bytes(res.BytesRead), table.Bytes(res.BytesSent))
 	if verified != "" {
 		out["verified"] = verified

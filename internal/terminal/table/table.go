@@ -60,6 +60,15 @@ func Count(n int, one, many string) string {
 	return fmt.Sprint(n, " ", many)
 }
 
+// NodesHave returns a text such as "1 of 4 nodes has" or "2 of 4 nodes have".
+func NodesHave(n, of int) string {
+	verb := "have"
+	if n == 1 || of == 1 {
+		verb = "has"
+	}
+	return fmt.Sprintf("%d of %s %s", n, Count(of, "node", "nodes"), verb)
+}
+
 // Names returns a text such as "a, b, c and 7 more".
 func Names(names []string) string {
 	const most = 3
