@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/opencontainers/go-digest"
+
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/internal/retry"
@@ -144,11 +146,13 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 		out.Seconds = t.readyAfter.Seconds()
 	}
 	err = cmp.Or(t.err, t.gate.Unconfirmed())
+	var manifest digest.Digest
 	if img := t.currentImage(); img != nil {
-		out.Total, out.Note, out.Digest = img.Size(), img.Note(), img.Digest().String()
+		out.Total, out.Note, out.Digest, manifest = img.Size(), img.Note(), img.Digest().String(), img.Manifest()
 	}
 	imageVolume, tree := t.imageVolume.State(), t.tree
 	t.mu.Unlock()
+	out.HasEarlier = out.State != StateReady && t.peer.cfg.Store.NamesOther(out.Name, manifest)
 	held, size := t.layers.Bytes()
 	moved := t.layers.Traffic()
 	out.Bytes, out.RegistryBytes, out.PeerBytes, out.WastedBytes = held, moved.FromRegistry, moved.FromPeers, moved.Wasted

@@ -20,8 +20,9 @@ const (
 // getNodes handles GET /v1/nodes.
 func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request, who caller) error {
 	now := s.cfg.Now()
-	set := cmp.Or(s.desired.get(who.id.Cluster), &desiredSet{})
-	reply := describeNodes(set, s.progress.inCluster(who.id.Cluster), now)
+	set := s.desired.get(who.id.Cluster)
+	reply := describeNodes(cmp.Or(set, &desiredSet{}), s.progress.inCluster(who.id.Cluster), now)
+	reply.NoDesired = set == nil
 	reply.Version, reply.Settled = s.cfg.Version, s.grace.allReported(now)
 	reply.RegionNodes = s.progress.count()
 	return writeJSON(w, http.StatusOK, reply)
@@ -56,6 +57,7 @@ func describeNodes(set *desiredSet, reports []*report, now time.Time) wire.Nodes
 		if !node.Silent {
 			node.Throttled, node.Transfers = r.Throttled, r.transfers(progress, transfersPerNode)
 			node.Received = addCopies(reply.Models, progress)
+			addEarlier(reply.Models, set, r)
 		}
 		reply.Nodes = append(reply.Nodes, node)
 	}
@@ -63,8 +65,9 @@ func describeNodes(set *desiredSet, reports []*report, now time.Time) wire.Nodes
 		limitUses(&reply.Nodes[i], reply.Models, max(2, wire.MaxNodeUses/len(reports)))
 	}
 	for k := range mirrors {
-		reply.Models[k].MirrorError = mirrors[k].MirrorError
+		reply.Models[k].MirrorError, reply.Models[k].MirrorReads = mirrors[k].MirrorError, mirrors[k].MirrorState == stateReady
 	}
+	addMissing(reply.Models, set, reports)
 	return reply
 }
 

@@ -30,7 +30,7 @@ func TestNodes(t *testing.T) {
 		}
 	}
 	r.report("gone", wire.ModelProgress{State: stateReady, Bytes: 100, Pods: 7})
-	if got := nodes(); got.Settled || len(got.Nodes) != 1 || len(got.Models) != 0 {
+	if got := nodes(); got.Settled || !got.NoDesired || len(got.Nodes) != 1 || len(got.Models) != 0 {
 		t.Errorf("before the desired set: %+v", got)
 	}
 	const reference = "r.example/m:1"
@@ -54,7 +54,7 @@ func TestNodes(t *testing.T) {
 		Version: "v9", Settled: true, ReuseMS: 500, RegionNodes: 10, Mirrors: []wire.NodeState{{Name: "mirror"}},
 		Models: []wire.ModelUse{{
 			Name: "m", Reference: reference, Bytes: 100, Pods: 2, WaitingPods: 1, LastUsed: now, MirrorError: "login refused",
-			Received: wire.Received{RegistryBytes: 20, PeerBytes: 30},
+			Received: wire.Received{RegistryBytes: 20, PeerBytes: 30}, Earlier: 1, // the node other-image
 		}},
 		Nodes: []wire.NodeState{
 			{Name: "arriving", Places: "A", Received: wire.Received{PeerBytes: 30}, Transfers: []wire.Transfer{{Bytes: 50, Total: 100, PeerBytes: 30, BytesPerSecond: 4, SecondsLeft: 13}}},

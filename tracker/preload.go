@@ -27,7 +27,7 @@ const (
 	// silentAfter is how recently a node must have reported to be newly chosen. It is three times the reporting
 	// interval of an idle node. A node that was chosen before stays until it is lost, because its peer may only be
 	// restarting for an upgrade.
-	silentAfter = 30 * time.Second
+	silentAfter = wire.NodeSilence
 	// avoidFaulty is how long the tracker avoids a node that could not store a model. After that, the node may have
 	// space again.
 	avoidFaulty = 10 * time.Minute

@@ -32,7 +32,7 @@ const (
 	// maxRefused is how many nodes beyond the limit are counted.
 	maxRefused = 50_000
 	// mirrorSilentAfter is when a mirror counts as missing. Mirrors report every 30 s, so a restart may take 45 s.
-	mirrorSilentAfter = 75 * time.Second
+	mirrorSilentAfter = wire.MirrorSilence
 )
 
 // progressReports contains the last report of each node.

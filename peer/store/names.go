@@ -61,6 +61,12 @@ func (s *Store) linkName(name string, d digest.Digest) error {
 	return s.syncNow(dir)
 }
 
+// NamesOther reports whether a name is linked to a model other than d. d may be "".
+func (s *Store) NamesOther(name string, d digest.Digest) bool {
+	target, err := os.Readlink(filepath.Join(s.modelsDir, byName, escapeName(name)))
+	return err == nil && (d == "" || filepath.Base(target) != d.Encoded())
+}
+
 func (s *Store) removeNames(d digest.Digest) error {
 	return s.removeNamesIf(func(target string) bool { return target == d.Encoded() })
 }

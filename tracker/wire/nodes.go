@@ -7,6 +7,8 @@ type NodesReply struct {
 	Version string `json:"version,omitempty"`
 	// Settled means that all nodes have had time to report since the tracker started. Before that, some may be missing.
 	Settled bool `json:"settled,omitempty"`
+	// NoDesired means that nobody has written the desired set since the tracker started. Models are then not known.
+	NoDesired bool `json:"noDesired,omitempty"`
 	// ReuseMS is for how many milliseconds callers should reuse this reply. It grows with the size of the cluster.
 	ReuseMS int64 `json:"reuseMS"`
 	// RegionNodes is how many nodes and mirrors of all clusters report. Earlier releases send none.
@@ -31,6 +33,13 @@ type ModelUse struct {
 	Received
 	// MirrorError is why no mirror can read the image.
 	MirrorError string `json:"mirrorError,omitempty"`
+	// MirrorReads means that a mirror can. A mirror without a tracker says neither.
+	MirrorReads bool `json:"mirrorReads,omitempty"`
+	// Earlier is how many nodes have only an earlier version.
+	Earlier int32 `json:"earlier,omitempty"`
+	// Missing is how many nodes should have it by name, and do not report. It is 0 in Kubernetes.
+	Missing      int32  `json:"missing,omitempty"`
+	FirstMissing string `json:"firstMissing,omitempty"`
 }
 
 // Received has the sums of ModelProgress.RegistryBytes and ModelProgress.PeerBytes, for copies that

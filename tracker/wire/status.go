@@ -75,6 +75,8 @@ type ModelProgress struct {
 	NodeFault bool `json:"nodeFault,omitempty"`
 	// Note is information for people that is not an error.
 	Note string `json:"note,omitempty"`
+	// HasEarlier means that the model is not ready, and that the node has another image under its name meanwhile.
+	HasEarlier bool `json:"hasEarlier,omitempty"`
 	// SecondCopy is why containerd has a copy of its own of an image volume, instead of links to the node's files.
 	SecondCopy string `json:"secondCopy,omitempty"`
 	// Pods is how many volumes of Pods show the model, and WaitingPods how many wait for it. Image volumes do not count.
@@ -125,6 +127,9 @@ const (
 
 // ProblemCertificate is the reason of a node whose certificate should have been renewed.
 const ProblemCertificate = "CertificateExpires"
+
+// A node or mirror is silent after this time without a report.
+const NodeSilence, MirrorSilence = 30 * time.Second, 75 * time.Second
 
 // MirrorName is the name of a mirror in Progress. If a region has several mirrors, a slash and the
 // mirror's own name follow, as in "mirror/east". Node names contain no slash (certs.ParseIdentity), and the tracker
