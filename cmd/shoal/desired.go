@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 
@@ -108,6 +109,7 @@ func (f *desiredFlags) show(ctx context.Context, track *client.Client, w io.Writ
 		fmt.Fprint(w, "The tracker was restarted and does not know the desired set yet. The nodes keep the models that they have.\n"+
 			"The controller of the cluster writes the set again. Without a controller, run: shoal desired FILE\n\n")
 	}
-	_, err = io.WriteString(w, desiredTables(set.Models, nodes))
+	region := nodeview.Fleet{Clusters: []nodeview.Cluster{nodeview.FromTracker(track).Get(ctx)}} // after an error, it has no models
+	_, err = io.WriteString(w, desiredTables(set.Models, nodes, region))
 	return err
 }

@@ -7,27 +7,28 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
-
-// silence is the time without a report after which the state of a node is unknown. Nodes report every 10 seconds, and mirrors
-// every 30 seconds.
-const silence = 45 * time.Second
 
 // States of a model on a node. Nodes report stateReady themselves. stateUnknown replaces the last state of a silent node.
 const stateReady, stateUnknown = "Ready", "Unknown"
 
 // desiredTables returns a table of the desired models, one with a line for each model on each node, and one of
-// the nodes' problems.
-func desiredTables(models []wire.DesiredModel, nodes []wire.Progress) string {
-	desired := [][]string{{"MODEL", "REFERENCE", "TIER", "NODES"}}
+// the nodes' problems. region has the models outside of Kubernetes, whose states are those of the web page.
+func desiredTables(models []wire.DesiredModel, nodes []wire.Progress, region nodeview.Fleet) string {
+	desired := [][]string{{"MODEL", "REFERENCE", "TIER", "NODES", "STATE"}}
 	for _, m := range models {
 		on := cmp.Or(strings.Join(m.Nodes, ","), "none")
 		if m.AllNodes {
 			on = "all"
 		}
-		desired = append(desired, []string{path.Join(m.Cluster, m.Name), m.Reference, cmp.Or(m.Tier, wire.TierDisk), on})
+		var state nodeview.State
+		if spread := region.Spread(m.Name); m.Cluster == "" && spread.Reference == m.Reference {
+			state = spread.State()
+		}
+		desired = append(desired, []string{path.Join(m.Cluster, m.Name), m.Reference, cmp.Or(m.Tier, wire.TierDisk), on, string(state)})
 	}
 	rows := [][]string{{"NODE", "MODEL", "IMAGE", "STATE", "ON DISK", "IN MEMORY", "FROM REGISTRY", "FROM PEERS", "SECONDS", "ERROR OR NOTE"}}
 	reporting := map[string]bool{}
@@ -49,9 +50,7 @@ func desiredTables(models []wire.DesiredModel, nodes []wire.Progress) string {
 	for _, m := range models {
 		for _, n := range m.Nodes {
 			if name := path.Join(m.Cluster, n); !reporting[name] {
-				rows = append(rows, []string{
-					name, m.Name, "", stateUnknown, "", "", "", "", "", "no node with this name reports: correct the name, or start shoal peer there",
-				})
+				rows = append(rows, []string{name, m.Name, "", stateUnknown, "", "", "", "", "", nodeview.NoSuchNode})
 			}
 		}
 	}
@@ -78,6 +77,10 @@ func problemsTable(nodes []wire.Progress) string {
 // stateOf returns the state of a model on a node, and a note about problems.
 func stateOf(n wire.Progress, m wire.ModelProgress) (state, note string) {
 	age := time.Duration(n.AgeMS) * time.Millisecond
+	silence := wire.NodeSilence
+	if wire.IsMirror(n.Node) {
+		silence = wire.MirrorSilence
+	}
 	switch note = cmp.Or(m.Error, m.Note); {
 	case age > silence:
 		return stateUnknown, fmt.Sprintf("no report for %.0f s, %s before: check whether the node runs", age.Seconds(), m.State)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -58,11 +59,11 @@ func TestDesiredShowsProblems(t *testing.T) {
 	out := desiredTables(nil, []wire.Progress{{Node: "n1", Problems: []wire.Problem{
 		{Reason: wire.ProblemListenAddress, Message: "give --listen"},
 		{Reason: "ContainerdConfig", Message: "of some versions", ContainerdBefore: "2.2"},
-	}}})
+	}}}, nodeview.Fleet{})
 	if !strings.HasSuffix(out, "\n\nNODE  PROBLEM        CAUSE AND REMEDY\nn1    ListenAddress  give --listen\n") {
 		t.Error(out)
 	}
-	if out := desiredTables(nil, []wire.Progress{{Node: "n1"}}); strings.Contains(out, "PROBLEM") {
+	if out := desiredTables(nil, []wire.Progress{{Node: "n1"}}, nodeview.Fleet{}); strings.Contains(out, "PROBLEM") {
 		t.Error(out)
 	}
 }
@@ -89,7 +90,7 @@ func TestDesiredTables(t *testing.T) {
 	out := desiredTables(models, []wire.Progress{
 		{Node: "alive", Models: []wire.ModelProgress{ready, fetching}, Throttled: "Pods wait for the CPU", AgeMS: 10_000},
 		{Node: "dead", Models: []wire.ModelProgress{ready}, AgeMS: 50_000},
-	})
+	}, nodeview.Fleet{})
 	for _, want := range [][]string{
 		{"alive", "qwen", "0123456789ab", stateReady},
 		{"alive", "other", "-", "Fetching", "slowed down, because Pods wait for the CPU"},

@@ -48,6 +48,9 @@ func (f Fleet) cluster(name string) *Cluster {
 
 // gaps returns why nodes of c may be missing, or nil.
 func (c *Cluster) gaps() []Gap {
+	if c.NoDesired {
+		return []Gap{{c.Name, NoDesired}}
+	}
 	if c.Settled {
 		return nil
 	}

@@ -3,6 +3,7 @@ package nodeview
 import (
 	"context"
 	"errors"
+	"net"
 	"time"
 
 	"github.com/shoal-project/shoal/tracker/client"
@@ -17,11 +18,18 @@ const (
 	minKeep = 500 * time.Millisecond
 )
 
+const noAnswer = "the region's tracker does not answer: check that it runs, and that its address is right"
+
 // FromTracker returns the nodes of a tracker's cluster. It keeps to the tracker's wire.NodesReply.ReuseMS.
 func FromTracker(tracker *client.Client) *Reused[Cluster] {
 	return &Reused[Cluster]{Timeout: trackerTimeout, Read: func(ctx context.Context) (Cluster, time.Duration) {
 		reply, err := tracker.Nodes(ctx)
+		netErr, isNetwork := errors.AsType[*net.OpError](err)
 		switch {
+		case isNetwork && netErr.Op == "dial":
+			return Cluster{Error: noAnswer + " (" + netErr.Err.Error() + ")"}, minKeep
+		case errors.Is(err, context.DeadlineExceeded):
+			return Cluster{Error: noAnswer}, minKeep
 		case client.IsNotFound(err):
 			err = errors.New("it is of an earlier release: upgrade Shoal in the cluster where it runs")
 		case err == nil:
