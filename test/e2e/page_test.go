@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -64,24 +63,38 @@ func TestPage(t *testing.T) {
 	u.add("whisper-base", 12<<20)
 	b.Open(u.url)
 	b.Shows("#answers", "2 models, 4 nodes", "8 in memory", "Nothing")
-	u.photograph("idle")
+	b.Photograph("idle")
 
 	t.Run("Transfer", func(t *testing.T) { u.in(t).followTransfer() })
+	t.Run("OnNoNode", func(t *testing.T) { u.in(t).followFirstPod() })
 	t.Run("Failures", func(t *testing.T) { u.in(t).seeFailures() })
 	t.Run("Rights", func(t *testing.T) { u.in(t).lackRights() })
 
 	b.Open(u.dashboard("--kubeconfig", contexts, "--context", "west")) // a member has no ModelDistributions
-	b.Shows("#models", "default.bge-small Ready", "1 of 1 node")
+	b.Shows("#models", "default.bge-small", "Ready", "1 of 1 node has")
 
 	b.Open(u.url)
+	const bge = "#models tr[data-key='default.bge-small']"
+	b.Shows(bge+" .label.good", "Ready")
+	west.run("kubectl", "patch", "--namespace", shoalNS, "daemonset/shoal-peer", "--patch", `{"spec":{"template":{"spec":{"nodeSelector":{"no":"node"}}}}}`)
+	b.Shows(bge, "Ready, needs help", "1 unknown", "1 node has stopped reporting")
+	b.Photograph("silent")
 	west.run("kubectl", "scale", "--namespace", shoalNS, "deployment/shoal-controller", "--replicas=0")
 	b.Shows("#notices", "Cluster west: the controller does not answer")
+	b.Shows("#live", "Incomplete")
+	b.Shows("#answers", "Not all copies are known")
+	b.Shows(bge, "as last reported")
+	if green := b.Text("main .good"); green != "" {
+		t.Errorf("a cluster cannot be asked, but this is green: %s", green)
+	}
+	b.Photograph("cluster-down")
 	if nodes := b.Text("#nodes"); strings.Contains(nodes, west.cluster.Nodes[0].Name) || !strings.Contains(nodes, hub.cluster.Nodes[0].Name) {
 		t.Errorf("only the member's nodes should be gone: %s", nodes)
 	}
 	hub.expect(hub.run("bin/shoal", "status", "bge-small", "--nodes"), hub.cluster.Nodes[0].Name, "Nodes of cluster west may be missing")
 	must(t, hub.cluster.ControlPlane.Stop())
 	b.Shows("#notices", "cannot connect to the cluster")
+	b.Shows("#live", "No data")
 	if text := b.Text("main"); strings.Contains(text, "bge-small") {
 		t.Errorf("the page has old models: %s", text)
 	}
@@ -112,18 +125,6 @@ func (s *sample) putModel(name string, size int) {
 	content := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{name[0], byte(len(name))}).Read(content) // never fails
 	s.oss.Put(sampleBucket, name+"/weights.bin", osstest.Bytes(content))
-}
-
-func (u watcher) photograph(name string) {
-	dir := os.Getenv("SHOAL_SCREENSHOTS")
-	if dir == "" {
-		return
-	}
-	for _, scheme := range []string{"dark", "light"} {
-		u.browser.SetScheme(scheme)
-		must(u.t, os.WriteFile(filepath.Join(dir, name+"-"+scheme+".png"), u.browser.Screenshot(1200), 0o644))
-	}
-	must(u.t, os.WriteFile(filepath.Join(dir, name+"-narrow.png"), u.browser.Screenshot(390), 0o644))
 }
 
 // nodeRow is a node in the output of shoal status --nodes --json.
@@ -163,7 +164,7 @@ func (u watcher) followTransfer() {
 		return bytes
 	}
 	u.add("qwen3-mini", 72<<20)
-	b.Shows("#transfers", node.Name+" east default/qwen3-mini", "MiB/s", "from peers", "west")
+	b.Shows("#transfers", node.Name+" east default/qwen3-mini v1", "MiB/s", "from peers", "west")
 	before := u.nodesOf("qwen3-mini")[node.Name]
 	least := max(before.Bytes, reported(), 24<<20)
 	var shown struct {
@@ -184,18 +185,53 @@ func (u watcher) followTransfer() {
 		t.Errorf("the page shows %+v, between %+v and %+v", shown, before, after)
 	}
 	u.expect(shown.Text, table.Bytes(shown.Bytes)+" of "+table.Bytes(after.Total))
-	u.photograph("busy")
+	b.Photograph("busy")
 	t.Logf("$ shoal status qwen3-mini --nodes\n%s", u.run("bin/shoal", "status", "qwen3-mini", "--nodes"))
 
 	server := reader("server", node.Name, claim("qwen3-mini"))
 	server.Spec.Containers[0].Args = []string{"serve"}
 	run(t, u.client, server, false)
 	b.Open(u.url + "?model=default.qwen3-mini")
-	b.Shows("#models tr[data-key='default.qwen3-mini']", "4 in memory")
+	b.Shows("#models tr[data-key='default.qwen3-mini']", "v1", "4 in memory", "MiB from the registry", "MiB from peers")
 	b.Shows("#way", "4 of 4 nodes have it on disk", "1 Pod has mounted it")
 	b.Shows("#way .says", strings.TrimSpace(u.run("bin/shoal", "explain", "qwen3-mini")))
 	for name, row := range u.nodesOf("qwen3-mini") {
 		b.Shows("#nodes tr[data-key$='/"+name+"'] td[title='"+row.State+"']", "●")
+	}
+}
+
+// followFirstPod: a model without a preload is Ready, but on no node until a Pod in the hub's cluster asks for it. The
+// view of that node then has what shoal status has.
+func (u watcher) followFirstPod() {
+	const row = "#models tr[data-key='default.lazy']"
+	b, node := u.browser, u.cluster.Nodes[1].Name
+	u.sample.putModel("lazy", 2<<20)
+	u.apply(strings.Replace(fmt.Sprintf(preloadedEverywhere, "lazy"), ", preloadConfig: {nodeSelector: {nodegroup: dev}}", "", 1))
+	b.Open(u.url + "?model=default.lazy")
+	b.Shows(row+" .label.plain", "Ready, on no node")
+	b.Shows("#way .unused", "Nodes unused", "No node has it", "Pods unused")
+	b.Photograph("on-no-node")
+
+	server := reader("lazy", node, claim("lazy"))
+	server.Spec.Containers[0].Args = []string{"serve"}
+	run(u.t, u.client, server, false)
+	b.Shows(row+" .label.good", "Ready")
+	b.Shows(row, "1 now")
+	b.Open(browser.Eval[string](b, `document.querySelector("#nodes tr[data-key='east/" + arguments[0] + "'] a").href`, node))
+	b.Shows("#node", "Node "+node+" in east", "of 260MiB", "default/bge-small v1")
+	b.Until(func() error {
+		shown, printed := b.Text("#node tr[data-key='default.lazy'] td"), u.run("bin/shoal", "status", "node/"+node)
+		if !strings.HasSuffix(shown, "1 now") || !strings.Contains(strings.Join(strings.Fields(printed), " "), "lazy "+shown) {
+			return fmt.Errorf("the page shows %q, and shoal status prints:\n%s", shown, printed)
+		}
+		return nil
+	})
+	b.Photograph("cluster-node")
+
+	b.Open(u.url + "?node=west-n1")
+	b.Shows("#node", "Node west-n1 in west", "default/qwen3-mini")
+	if text := b.Text("#node"); strings.Contains(text, "lazy") {
+		u.t.Errorf("the member's node has a model that no Pod there has asked for: %s", text)
 	}
 }
 
@@ -207,7 +243,7 @@ func (u watcher) seeFailures() {
 	b.Shows("#way .blocked", "Nodes blocked", small, "no room for the model")
 	b.Shows("#answers", "1 model needs help default/gemma-small: "+small, "Which disk fills next? "+small)
 	b.Shows("#models tr[data-key='default.gemma-small']", "3 in memory, 1 failed")
-	u.photograph("failing")
+	b.Photograph("failing")
 	u.expect(u.run("bin/shoal", "status", "gemma-small", "--nodes"), small, "failed", "no room for the model")
 
 	u.sample.putModel("refused", 1<<10)
@@ -251,15 +287,24 @@ func (u watcher) lackRights() {
 	b.Open(u.dashboard("--kubeconfig", guest))
 	b.Shows("main", "team/own", "only those of the namespace team", "you may not see the nodes")
 	hides("bge-small", node)
+	b.Shows("#models tr[data-key='team.own']", "? ?") // its Pods and its last use
+	b.Shows("#answers", "Not all copies are known")
+	b.Shows("#live", "Live")
+	b.Photograph("no-viewer")
 	u.expect(u.fails("bin/shoal", "status", "own", "--nodes", "--kubeconfig", guest), "shoal-viewer")
 
 	u.run("kubectl", "create", "clusterrolebinding", "guest", "--clusterrole=shoal-viewer", "--user=guest")
-	b.Shows("main", "default/bge-small", node)
+	u.run("kubectl", "delete", "rolebinding/models", "--namespace=team") // the ClusterRole alone is enough
+	b.Shows("main", "default/bge-small", node, "west-n1")
+	b.Shows("#models tr[data-key='default.qwen3-mini']", "1 now", "from peers")
+	b.Open(browser.Eval[string](b, `document.querySelector("#nodes tbody a").href`))
+	b.Shows("#node", "Node "+node, "default/qwen3-mini v1")
+	b.Photograph("viewer")
 	u.expect(u.fails("kubectl", "create", "token", "shoal-viewer", "--namespace", shoalNS, "--as=guest"), "only for the audience")
 	// Who reaches the controller's port in another way needs the token, too.
 	u.fails("kubectl", "get", "--raw", "/api/v1/namespaces/"+shoalNS+"/services/https:shoal-controller:7074/proxy/v1/nodes")
 
-	u.run("kubectl", "delete", "clusterrolebinding/guest", "rolebinding/models", "--namespace=team")
+	u.run("kubectl", "delete", "clusterrolebinding/guest")
 	b.Shows("#notices", "forbidden", "you may not see the nodes")
 	hides("bge-small", "team/own", node)
 }

@@ -24,8 +24,8 @@ func TestDemo(t *testing.T) {
 	demo.Env = append(os.Environ(), "BROWSER="+opener)
 	url := browser.ServePage(t, demo)
 	b.Open(url)
-	b.Shows("#transfers", "node-1 demo", "iB of 48", "iB/s", "from peers")
-	b.Shows("#models", "demo Ready", "3 of 3 nodes have it.")
+	b.Shows("#transfers", "node-1 demo v1", "iB of 48", "iB/s", "from peers")
+	b.Shows("#models", "demo v2 Ready", "3 of 3 nodes have v2.", "from the registry", "from peers")
 	if got, err := os.ReadFile(opened); string(got) != url {
 		t.Errorf("the browser was started with %q (%v), want %s", got, err, url)
 	}
@@ -111,7 +111,7 @@ func TestLostConnection(t *testing.T) {
 		}
 	}
 	b.Open(r.url)
-	for pid, text := range map[int]string{r.Tracker.Pid(): "tracker does not list the nodes", r.dashboard.Process.Pid: "Connection lost"} {
+	for pid, text := range map[int]string{r.Tracker.Pid(): "tracker does not answer", r.dashboard.Process.Pid: "Connection lost"} {
 		works()
 		must(t, syscall.Kill(pid, syscall.SIGSTOP))
 		says(text)
@@ -144,7 +144,7 @@ func TestLargeRegion(t *testing.T) {
 	}
 	tabTo("#models a")
 	b.Press(browser.Enter)
-	b.Shows("#way", "The way of default.model-00", "0 of 1000 nodes have it")
+	b.Shows("#way", "The way of default.model-00", "0 of 1000 nodes have 000000000000")
 	tabTo("#nodes a[rel=next]")
 	b.Press(browser.Enter)
 	b.Shows("#nodes", "26 to 50 of 1000")
@@ -155,7 +155,7 @@ func TestLargeRegion(t *testing.T) {
 	must(t, r.Control.Report(t.Context(), r.progress(30, 8*gib)))
 	b.Shows("#nodes", "node-030 ↓ 50%")
 	b.Press("77" + browser.Enter)
-	b.Shows("#transfers tbody", "node-777 default.model-00 1GiB of 16GiB")
+	b.Shows("#transfers tbody", "node-777 default.model-00 000000000000 1GiB of 16GiB")
 	if rows := browser.Eval[int](b, `document.querySelectorAll("#nodes tbody tr").length`); rows != 1 {
 		t.Errorf("the filter leaves %d nodes", rows)
 	}

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"syscall"
@@ -201,6 +202,24 @@ func (b *Browser) Screenshot(width int) []byte {
 	b.Resize(width, Eval[int](b, "document.documentElement.scrollHeight"))
 	defer b.Resize(1280, 800)
 	return call[[]byte](b, http.MethodGet, "/screenshot", nil)
+}
+
+// Photograph writes pictures of the page to the folder SHOAL_SCREENSHOTS, if that is set: dark, light and narrow.
+func (b *Browser) Photograph(name string) {
+	b.t.Helper()
+	dir := os.Getenv("SHOAL_SCREENSHOTS")
+	if dir == "" {
+		return
+	}
+	for _, picture := range []struct {
+		suffix, scheme string
+		width          int
+	}{{"dark", "dark", 1280}, {"light", "light", 1280}, {"narrow", "light", 390}} {
+		b.SetScheme(picture.scheme)
+		if err := os.WriteFile(filepath.Join(dir, name+"-"+picture.suffix+".png"), b.Screenshot(picture.width), 0o644); err != nil {
+			b.t.Fatal(err)
+		}
+	}
 }
 
 // Errors returns the errors of the console since the last call, such as exceptions and refused requests.

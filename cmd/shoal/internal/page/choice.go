@@ -17,7 +17,7 @@ const modelsTable, nodesTable, transfersTable, disksTable = "models", "nodes", "
 // choice is what the user has selected. It is in the address, so that it survives a reload.
 type choice struct {
 	Model, Cluster string
-	Node           string // a part of a name
+	Node           string // a name, or a part of one
 	pages          map[string]int
 }
 
@@ -43,8 +43,19 @@ func (c choice) With(name, value string) string {
 	return "?" + q.Encode()
 }
 
-func (c choice) showsNode(cluster, node string) bool {
-	return (c.Cluster == "" || c.Cluster == cluster) && strings.Contains(strings.ToLower(node), strings.ToLower(c.Node))
+// OfNode returns the address of the view of one node.
+func (choice) OfNode(cluster, node string) string {
+	return choice{Cluster: cluster}.With("node", node) + "#node"
+}
+
+func (c choice) showsCluster(cluster string) bool { return c.Cluster == "" || c.Cluster == cluster }
+
+// showsNode takes Node for a whole name if isName is true, so that node-1 does not match node-10.
+func (c choice) showsNode(cluster, node string, isName bool) bool {
+	if isName {
+		return c.showsCluster(cluster) && node == c.Node
+	}
+	return c.showsCluster(cluster) && strings.Contains(strings.ToLower(node), strings.ToLower(c.Node))
 }
 
 // urgentFirst sorts a table that has several pages. A short one keeps its order, so that its rows do not move.

@@ -1,8 +1,7 @@
 package page
 
 import (
-	"cmp"
-	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -20,23 +19,17 @@ const toneGood, toneBusy, toneBad, tonePlain tone = "good", "busy", "bad", "plai
 
 // model is a ModelDistribution, or a model that only the nodes know.
 type model struct {
-	ID    string // its name on the nodes
-	Name  string
-	Bytes int64
+	ID            string // its name on the nodes
+	Name, Version string
 	// Label is the phase, or a word like it.
 	Label           string
 	Tone            tone
 	Summary, Advice string
 	Steps           []distribution.Step
-	Counts          counts
-	// FromStatus means that Counts has numbers from the status, because the nodes of a cluster are not known.
-	FromStatus bool
+	Use             nodeview.Use
+	Spread          nodeview.Spread
 
-	distribution      *v1alpha1.ModelDistribution // may be nil
-	reference         string
-	mirrorError       string
-	pods, waitingPods int
-	seen              bool // a tracker lists it
+	isReady bool // it is a ModelDistribution that Pods can use
 }
 
 // urgency is lowest for the models that a person should see first.
@@ -46,17 +39,128 @@ func (m *model) urgency() int {
 
 // obstacle returns what holds the model back. The summary of a model that is Ready begins with what works.
 func (m *model) obstacle() string {
-	isReady := m.distribution != nil && m.distribution.Status.Phase == v1alpha1.PhaseReady
 	for _, step := range m.Steps {
-		if isReady && step.State == distribution.StepBlocked && len(step.Lines) > 0 {
+		if m.isReady && step.State == distribution.StepBlocked && len(step.Lines) > 0 {
 			return step.Lines[len(step.Lines)-1]
 		}
 	}
 	return m.Summary
 }
 
-// counts are numbers of nodes.
-type counts map[wire.Place]int
+// listModels returns the models of the page, sorted by name.
+func listModels(d *Data) []*model {
+	byID := map[string]*model{}
+	for _, md := range d.Distributions {
+		m := fromDistribution(md, d.Fleet)
+		byID[m.ID] = m
+	}
+	for id, use := range d.Fleet.Uses() {
+		if byID[id] == nil && (d.Namespace == "" || strings.HasPrefix(id, d.Namespace+".")) {
+			byID[id] = fromNodes(id, use, d.Fleet.Spread(id))
+		}
+	}
+	return slices.SortedFunc(maps.Values(byID), func(a, b *model) int { return nodeview.CompareNames(a.ID, b.ID) })
+}
+
+// lookOf returns the colour of a state of the nodes, and the state of their step.
+func lookOf(state nodeview.State) (tone, distribution.StepState) {
+	switch state {
+	case nodeview.StateFailed, nodeview.StateUnknown:
+		return toneBad, distribution.StepBlocked
+	case nodeview.StateArriving, nodeview.StateUpdating:
+		return toneBusy, distribution.StepWaiting
+	case nodeview.StateReady:
+		return toneGood, distribution.StepDone
+	case nodeview.StateNowhere:
+		return tonePlain, distribution.StepUnused
+	}
+	return tonePlain, distribution.StepUnknown
+}
+
+// fromDistribution shows what shoal explain says. Its Ready means only that Pods can use the model, so
+// the state of the nodes is added.
+func fromDistribution(md *v1alpha1.ModelDistribution, fleet nodeview.Fleet) *model {
+	d, spread := distribution.Describe(md), fleet.SpreadOf(md)
+	m := &model{
+		ID: md.Namespace + "." + md.Name, Name: md.Namespace + "/" + md.Name, Version: d.Version,
+		Label: string(d.Phase), Advice: d.Advice, Steps: d.Steps, Use: fleet.UseOf(md), Spread: spread,
+		isReady: d.Phase == v1alpha1.PhaseReady,
+	}
+	notes, state := spread.Notes(), spread.State()
+	switch {
+	case state == nodeview.StateFailed && !d.NeedsHelp():
+		notes = append(notes, spread.Failure())
+	case m.isReady && spread.Wanted() == 0:
+		notes = append(notes, spread.Count("it"))
+	}
+	m.Summary = strings.Join(append([]string{d.Summary}, notes...), " ")
+	nodesTone, nodesState := lookOf(state)
+	nodes := &m.Steps[len(m.Steps)-1]
+	if nodes.State == distribution.StepDone { // which is also so without a preload
+		nodes.State, nodes.Lines = nodesState, append(nodes.Lines, notes...)
+	}
+	switch {
+	case d.Phase == v1alpha1.PhasePaused || d.Phase == v1alpha1.PhaseDeleting || d.Phase == v1alpha1.PhaseIdle:
+		m.Tone = tonePlain
+	case d.NeedsHelp() || nodesTone == toneBad:
+		m.Tone = toneBad
+	case d.State == "Waiting" || slices.ContainsFunc(m.Steps, func(s distribution.Step) bool { return s.State == distribution.StepWaiting }):
+		m.Tone = toneBusy
+	case spread.Partial:
+		m.Tone = tonePlain
+	default:
+		m.Tone = nodesTone
+	}
+	switch {
+	case !m.isReady:
+	case m.Tone == toneBad:
+		m.Label += ", needs help"
+	case state != nodeview.StateReady && state != nodeview.StateUnlisted:
+		m.Label += ", " + strings.ToLower(string(state))
+	}
+	m.addPods()
+	return m
+}
+
+// fromNodes shows a model without a ModelDistribution: in a member, without Kubernetes, or an image
+// that a refresh has replaced.
+func fromNodes(id string, use nodeview.Use, spread nodeview.Spread) *model {
+	m := &model{ID: id, Name: id, Version: spread.Version(), Label: string(spread.State()), Use: use, Spread: spread}
+	registry := distribution.Step{Name: "Registry", State: distribution.StepDone, Lines: []string{spread.Reference}}
+	nodes := distribution.Step{Name: "Nodes", Lines: append([]string{spread.Count(m.Version)}, spread.Notes()...)}
+	m.Tone, nodes.State = lookOf(spread.State())
+	m.Summary = strings.TrimSpace(strings.Join(nodes.Lines, " ") + " " + spread.Failure())
+	switch {
+	case spread.MirrorError != "":
+		registry.State, registry.Lines = distribution.StepBlocked, append(registry.Lines, spread.MirrorError)
+		nodes.State = distribution.StepWaiting
+	case !spread.IsRead:
+		registry.State, registry.Lines = distribution.StepUnknown, append(registry.Lines, "no node has read the image")
+	}
+	m.Steps = []distribution.Step{registry, nodes}
+	m.addPods()
+	return m
+}
+
+// addPods adds the last step of the model's way.
+func (m *model) addPods() {
+	step := distribution.Step{Name: "Pods", State: distribution.StepUnused, Lines: m.Use.Gaps}
+	switch {
+	case m.Use.WaitingPods > 0:
+		step.State = distribution.StepWaiting
+	case m.Use.Pods > 0:
+		step.State = distribution.StepDone
+	case m.Use.MorePods:
+		step.State = distribution.StepUnknown
+	}
+	if m.Use.Pods > 0 || !m.Use.MorePods {
+		step.Lines = append([]string{table.Count(m.Use.Pods, "Pod has", "Pods have") + " mounted it"}, step.Lines...)
+	}
+	if m.Use.WaitingPods > 0 {
+		step.Lines = append(step.Lines, table.Count(m.Use.WaitingPods, "Pod waits", "Pods wait")+" for it")
+	}
+	m.Steps = append(m.Steps, step)
+}
 
 // place is a wire.Place as the page shows it.
 type place struct {
@@ -75,6 +179,16 @@ func places() []place {
 	}
 }
 
+// placeOf returns the zero place for PlaceNone.
+func placeOf(p wire.Place) place {
+	for _, known := range places() {
+		if known.Place == p {
+			return known
+		}
+	}
+	return place{}
+}
+
 // share is a part of a bar. From and Width are percentages.
 type share struct {
 	place
@@ -82,143 +196,24 @@ type share struct {
 	From, Width float64
 }
 
-// Shares returns the places that have nodes.
-func (c counts) Shares() (all []share) {
-	var sum int
-	for _, p := range places() {
-		sum += c[p.Place]
-	}
+// Shares returns the places that have nodes. A node fills its part of the bar as its bytes arrive.
+func (m *model) Shares() (all []share) {
 	var from float64
+	perNode := 100 / float64(max(1, m.Spread.Wanted()))
 	for _, p := range places() {
-		if n := c[p.Place]; n > 0 {
-			width := 100 * float64(n) / float64(sum)
-			all, from = append(all, share{p, n, from, width}), from+width
+		n := m.Spread.Places[p.Place]
+		if n == 0 {
+			continue
 		}
+		filled := float64(n)
+		switch p.Place {
+		case wire.PlaceArriving:
+			filled = m.Spread.Arrived
+		case wire.PlaceWanted, wire.PlaceUnknown:
+			filled = 0
+		}
+		all = append(all, share{p, n, from, filled * perNode})
+		from += float64(n) * perNode
 	}
 	return all
-}
-
-// listModels returns the models of the page, sorted by name.
-func listModels(d *Data) []*model {
-	byID := map[string]*model{}
-	for _, md := range d.Distributions {
-		id := md.Namespace + "." + md.Name
-		byID[id] = &model{ID: id, Name: md.Namespace + "/" + md.Name, Bytes: md.Status.Bytes, Counts: counts{}, distribution: md}
-	}
-	for i := range d.Fleet.Clusters {
-		c := &d.Fleet.Clusters[i]
-		for k, use := range c.Models {
-			if d.Namespace != "" && !strings.HasPrefix(use.Name, d.Namespace+".") {
-				continue
-			}
-			if byID[use.Name] == nil {
-				byID[use.Name] = &model{ID: use.Name, Name: use.Name, Counts: counts{}}
-			}
-			byID[use.Name].addCluster(c, k)
-		}
-	}
-	var all []*model
-	for _, m := range byID {
-		if m.distribution != nil {
-			m.describeDistribution(d.Fleet)
-		} else {
-			m.describeNodes()
-		}
-		m.addPods()
-		all = append(all, m)
-	}
-	slices.SortFunc(all, func(a, b *model) int { return cmp.Compare(a.ID, b.ID) })
-	return all
-}
-
-// addCluster adds the nodes of a cluster, whose model k this is.
-func (m *model) addCluster(c *nodeview.Cluster, k int) {
-	use := c.Models[k]
-	m.Bytes, m.reference, m.mirrorError = cmp.Or(m.Bytes, use.Bytes), use.Reference, cmp.Or(m.mirrorError, use.MirrorError)
-	m.seen, m.pods, m.waitingPods = true, m.pods+int(use.Pods), m.waitingPods+int(use.WaitingPods)
-	for i := range c.Nodes {
-		m.Counts[wire.Place(c.Nodes[i].Places[k])]++
-	}
-}
-
-func (m *model) describeDistribution(fleet nodeview.Fleet) {
-	d := distribution.Describe(m.distribution)
-	m.Label, m.Summary, m.Advice, m.Steps = string(d.Phase), d.Summary, d.Advice, d.Steps
-	for _, status := range m.distribution.Status.Clusters {
-		if !slices.ContainsFunc(fleet.Clusters, func(c nodeview.Cluster) bool { return c.Name == status.Name && c.Error == "" }) {
-			m.Counts.addStatus(status)
-			m.FromStatus = m.FromStatus || status.Nodes.Wanted > 0
-		}
-	}
-	waits := slices.ContainsFunc(m.Steps, func(s distribution.Step) bool { return s.State == distribution.StepWaiting })
-	switch {
-	case d.Phase == v1alpha1.PhasePaused || d.Phase == v1alpha1.PhaseDeleting || d.Phase == v1alpha1.PhaseIdle:
-		m.Tone = tonePlain
-	case d.NeedsHelp() || m.Counts[wire.PlaceFailed] > 0:
-		m.Tone = toneBad
-	case d.State == "Waiting" || waits || m.Counts[wire.PlaceArriving] > 0:
-		m.Tone = toneBusy
-	default:
-		m.Tone = toneGood
-	}
-	if d.Phase == v1alpha1.PhaseReady { // which says only that Pods can use it
-		m.Label += map[tone]string{toneBad: ", needs help", toneBusy: ", arriving"}[m.Tone]
-	}
-}
-
-// addStatus adds the counts of a cluster whose nodes the page cannot list.
-func (c counts) addStatus(status v1alpha1.ClusterStatus) {
-	n := status.Nodes
-	if status.Unreachable {
-		c[wire.PlaceUnknown] += int(n.Wanted)
-		return
-	}
-	c[wire.PlaceMemory] += int(n.InMemory)
-	c[wire.PlaceDisk] += int(n.OnDisk - n.InMemory)
-	c[wire.PlaceFailed] += int(n.Failed)
-	c[wire.PlaceWanted] += int(max(0, n.Wanted-n.OnDisk-n.Failed))
-}
-
-// describeNodes describes a model without a ModelDistribution: in a member, or without Kubernetes.
-func (m *model) describeNodes() {
-	have, failed := m.Counts[wire.PlaceMemory]+m.Counts[wire.PlaceDisk], m.Counts[wire.PlaceFailed]
-	all := have + failed + m.Counts[wire.PlaceArriving] + m.Counts[wire.PlaceWanted] + m.Counts[wire.PlaceUnknown]
-	count := fmt.Sprintf("%d of %s have it", have, table.Count(all, "node", "nodes"))
-	registry := distribution.Step{Name: "Registry", State: distribution.StepDone, Lines: []string{m.reference}}
-	nodes := distribution.Step{Name: "Nodes", State: distribution.StepDone, Lines: []string{count}}
-	m.Label, m.Tone, m.Summary = "Ready", toneGood, count+"."
-	if have < all {
-		m.Label, m.Tone, nodes.State = "Arriving", toneBusy, distribution.StepWaiting
-	}
-	switch {
-	case m.mirrorError != "":
-		registry.State, registry.Lines = distribution.StepBlocked, append(registry.Lines, m.mirrorError)
-		m.Label, m.Tone, m.Summary = "Failed", toneBad, "The mirror cannot read it: "+m.mirrorError
-	case failed > 0:
-		nodes.State = distribution.StepBlocked
-		m.Label, m.Tone = "Failed", toneBad
-		m.Summary = fmt.Sprintf("%d of %s cannot get the model.", failed, table.Count(all, "node", "nodes"))
-	}
-	m.Steps = []distribution.Step{registry, nodes}
-}
-
-// addPods adds the last step of the model's way.
-func (m *model) addPods() {
-	step := distribution.Step{Name: "Pods", State: distribution.StepDone}
-	// Pods do not wait for the preload.
-	isOpen := func(s distribution.Step) bool { return s.Name != "Nodes" && s.State != distribution.StepDone }
-	if slices.ContainsFunc(m.Steps, isOpen) && m.pods == 0 {
-		step.State = distribution.StepWaiting
-	}
-	switch d := m.distribution; {
-	case d != nil && d.Spec.Targets.Clusters != nil && d.Spec.Targets.Clusters.Volume == v1alpha1.VolumeImage:
-		step.Lines = []string{"Pods with image volumes are not counted"}
-	case m.seen:
-		step.Lines = []string{table.Count(m.pods, "Pod has", "Pods have") + " mounted it"}
-	}
-	if m.waitingPods > 0 {
-		step.State = distribution.StepWaiting
-		step.Lines = append(step.Lines, table.Count(m.waitingPods, "Pod waits", "Pods wait")+" for it")
-	}
-	m.Steps = append(m.Steps, step)
 }

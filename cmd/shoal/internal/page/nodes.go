@@ -18,10 +18,40 @@ type node struct {
 
 func listNodes(fleet nodeview.Fleet) (all []node) {
 	for i := range fleet.Clusters {
-		c := &fleet.Clusters[i]
+		c, first := &fleet.Clusters[i], len(all)
 		for k := range c.Nodes {
 			all = append(all, node{&c.Nodes[k], c, c.RoomLeft(&c.Nodes[k])})
 		}
+		slices.SortFunc(all[first:], func(a, b node) int { return nodeview.CompareNames(a.Name, b.Name) })
+	}
+	return all
+}
+
+// nodeView is what shoal status node/NAME shows.
+type nodeView struct {
+	nodeview.NodeModels
+	Rows []nodeRow
+}
+
+type nodeRow struct {
+	nodeview.NodeModel
+	Of    *model
+	Class string
+}
+
+// listNodeViews returns the chosen node, once for each cluster that has one with its name.
+func listNodeViews(d *Data, c choice, models map[string]*model) (all []nodeView) {
+	for _, n := range d.Fleet.ModelsOn(c.Node, d.Distributions) {
+		if !c.showsCluster(n.Cluster) {
+			continue
+		}
+		v := nodeView{NodeModels: n}
+		for _, m := range n.Models {
+			if of := models[m.Name]; of != nil { // else it is in another namespace
+				v.Rows = append(v.Rows, nodeRow{m, of, placeOf(m.Copy.Place).Class})
+			}
+		}
+		all = append(all, v)
 	}
 	return all
 }
@@ -45,16 +75,14 @@ type cell struct {
 
 // Cells returns one cell for each model.
 func (n node) Cells(models []*model) []cell {
-	all, known := make([]cell, len(models)), places()
+	all := make([]cell, len(models))
 	byName := func(use wire.ModelUse, id string) int { return cmp.Compare(use.Name, id) }
 	for i, m := range models {
 		k, ok := slices.BinarySearchFunc(n.Cluster.Models, m.ID, byName)
 		if !ok {
 			continue
 		}
-		if at := slices.IndexFunc(known, func(p place) bool { return p.Place == wire.Place(n.Places[k]) }); at >= 0 {
-			all[i].place = known[at]
-		}
+		all[i].place = placeOf(wire.Place(n.Places[k]))
 		for _, t := range n.Transfers {
 			if t.Model == k && t.Total > 0 && all[i].Place == wire.PlaceArriving {
 				all[i].Percent = 100 * t.Bytes / t.Total
@@ -94,7 +122,8 @@ func listTransfers(fleet nodeview.Fleet, models map[string]*model) (all []transf
 	}
 	// Whole minutes keep the rows from changing places with each estimate.
 	slices.SortStableFunc(all, func(a, b transfer) int {
-		return cmp.Or(cmp.Compare(b.Place, a.Place), cmp.Compare(b.SecondsLeft/60, a.SecondsLeft/60)) // PlaceFailed is the greater one
+		return cmp.Or(cmp.Compare(b.Place, a.Place), cmp.Compare(b.SecondsLeft/60, a.SecondsLeft/60), // PlaceFailed is the greater one
+			cmp.Compare(a.Cluster, b.Cluster), nodeview.CompareNames(a.Node, b.Node))
 	})
 	return all
 }

@@ -19,8 +19,10 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"time"
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/httpserver"
+	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/internal/terminal/table"
 )
 
@@ -52,7 +54,8 @@ func Listen(ctx context.Context, cfg Config) (*Page, error) {
 		return nil, fmt.Errorf("--listen %q: want a loopback IP:PORT, such as 127.0.0.1:8080, because the page has no TLS. "+
 			"From another machine, use ssh -L", cfg.Listen)
 	}
-	parsed, err := template.New("page.html").Funcs(template.FuncMap{"bytes": table.Bytes}).ParseFS(files, "files/page.html")
+	funcs := template.FuncMap{"bytes": table.Bytes, "received": nodeview.ReceivedText}
+	parsed, err := template.New("page.html").Funcs(funcs).ParseFS(files, "files/page.html")
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +116,7 @@ func (p *Page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (p *Page) render(w http.ResponseWriter, r *http.Request) {
-	v := newView(p.cfg.Title, p.cfg.Read(r.Context()), parseChoice(r.URL.Query()))
+	v := newView(p.cfg.Title, p.cfg.Read(r.Context()), parseChoice(r.URL.Query()), time.Now())
 	var text bytes.Buffer
 	if err := p.template.Execute(&text, v); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)

@@ -2,6 +2,8 @@ package page
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,6 +24,27 @@ type Data struct {
 	DistributionsErr error
 	Fleet            nodeview.Fleet
 	FleetErr         error
+}
+
+// hasAllModels reports whether no model can be missing. In a member, and without Kubernetes, only the nodes know them.
+func (d *Data) hasAllModels() bool {
+	return d.DistributionsErr == nil && (len(d.Distributions) > 0 || len(d.Fleet.Clusters) == 0 || d.hasAllNodes())
+}
+
+// hasAllNodes reports whether no copy of a model can be missing.
+func (d *Data) hasAllNodes() bool { return d.FleetErr == nil && len(d.Fleet.Gaps()) == 0 }
+
+// liveText says whether the sources answer. What the user may not see, and what an engine does not pass on, is no fault.
+func (d *Data) liveText(isBlank bool) string {
+	fails := func(c nodeview.Cluster) bool { return c.Error != "" && !c.Indirect }
+	fleetFails := d.FleetErr != nil && !errors.Is(d.FleetErr, nodeview.DeniedError{})
+	switch {
+	case isBlank:
+		return "No data"
+	case d.DistributionsErr != nil || fleetFails || slices.ContainsFunc(d.Fleet.Clusters, fails):
+		return "Incomplete"
+	}
+	return "Live"
 }
 
 // FromTracker returns the nodes of a region without Kubernetes.

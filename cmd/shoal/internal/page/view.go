@@ -1,10 +1,12 @@
 package page
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/internal/terminal/table"
@@ -13,7 +15,10 @@ import (
 
 // view is what the template shows. newView is a pure function.
 type view struct {
-	Title   string
+	Title string
+	Now   time.Time
+	// Live says in the header whether all that the user may see could be read.
+	Live    string
 	Choice  choice
 	Notices []notice
 	// Blank means that nothing could be read. The page then has only its notices.
@@ -24,6 +29,10 @@ type view struct {
 	Clusters []nodeview.Cluster
 	Legend   []place
 	HasNodes bool
+	// NodeViews are the nodes whose whole name is chosen.
+	NodeViews []nodeView
+	// AllModels means that no model can be missing from Models.
+	AllModels bool
 
 	Models       paged[*model]
 	Nodes, Disks paged[node]
@@ -46,17 +55,20 @@ type answer struct {
 // maxNotices limits the notices. Each counts all nodes with the same reason, so only a large fleet has more.
 const maxNotices = 12
 
-func newView(title string, d Data, c choice) view {
+func newView(title string, d Data, c choice, now time.Time) view {
 	models := listModels(&d)
-	v := view{Title: title, Choice: c, Notices: listNotices(&d), Clusters: d.Fleet.Clusters, Legend: places()}
+	v := view{Title: title, Now: now, Choice: c, Notices: listNotices(&d), Clusters: d.Fleet.Clusters, Legend: places()}
 	v.HasNodes = slices.ContainsFunc(v.Clusters, func(c nodeview.Cluster) bool { return c.Error == "" })
 	v.Blank = !v.HasNodes && len(models) == 0 && (d.DistributionsErr != nil || len(v.Clusters) > 0)
+	v.Live, v.AllModels = d.liveText(v.Blank), d.hasAllModels()
 	byID := map[string]*model{}
 	for _, m := range models {
 		byID[m.ID] = m
 	}
 	nodes, transfers := listNodes(d.Fleet), listTransfers(d.Fleet, byID)
-	v.Answers = []answer{whereAnswer(models, len(nodes)), lateAnswer(models, transfers, c), diskAnswer(byRoom(nodes))}
+	v.Answers = []answer{
+		whereAnswer(models, len(nodes), &d), lateAnswer(models, transfers, &d, c), diskAnswer(byRoom(nodes), c),
+	}
 
 	v.Columns, v.Chosen = models, byID[c.Model]
 	if v.Chosen != nil {
@@ -64,9 +76,11 @@ func newView(title string, d Data, c choice) view {
 	} else if c.Model != "" && !v.Blank {
 		v.Notices = append(v.Notices, notice{tonePlain, "Model", "there is no model " + c.Model})
 	}
-	nodes = slices.DeleteFunc(nodes, func(n node) bool { return !c.showsNode(n.Cluster.Name, n.Name) })
+	v.NodeViews = listNodeViews(&d, c, byID)
+	isName := len(v.NodeViews) > 0
+	nodes = slices.DeleteFunc(nodes, func(n node) bool { return !c.showsNode(n.Cluster.Name, n.Name, isName) })
 	transfers = slices.DeleteFunc(transfers, func(t transfer) bool {
-		return !c.showsNode(t.Cluster, t.Node) || v.Chosen != nil && t.Of != v.Chosen
+		return !c.showsNode(t.Cluster, t.Node, isName) || v.Chosen != nil && t.Of != v.Chosen
 	})
 	v.Models = pageOf(c, modelsTable, urgentFirst(models, rowsPerPage, (*model).urgency), rowsPerPage)
 	v.Nodes = pageOf(c, nodesTable, urgentFirst(nodes, nodesPerPage, node.urgency), nodesPerPage)
@@ -93,13 +107,18 @@ func listNotices(d *Data) (all []notice) {
 	var why string
 	for i := range d.Fleet.Clusters {
 		c := &d.Fleet.Clusters[i]
-		about := strings.TrimSpace("Cluster " + c.Name)
+		about := "Cluster " + c.Name
+		if c.Name == "" {
+			about = "Region"
+		}
 		switch {
 		case c.Indirect:
 			indirect, why = append(indirect, c.Name), c.Error
 		case c.Error != "":
 			all = append(all, notice{toneBad, about, c.Error})
-		case !c.Settled && len(c.Nodes) == 0:
+		case c.NoDesired:
+			all = append(all, notice{toneBad, about, nodeview.NoDesired})
+		case !c.Settled:
 			all = append(all, notice{tonePlain, about, nodeview.Settling})
 		}
 		for _, p := range c.Problems() {
@@ -115,29 +134,38 @@ func listNotices(d *Data) (all []notice) {
 	return all
 }
 
-func whereAnswer(models []*model, nodes int) answer {
+func whereAnswer(models []*model, nodes int, d *Data) answer {
 	a := answer{Question: "Where are my models?", Head: table.Count(len(models), "model", "models"), Tone: tonePlain, Link: "#models"}
-	if nodes > 0 {
+	if len(models) == 0 && !d.hasAllModels() {
+		a.Head = "Not known"
+	} else if nodes > 0 {
 		a.Head += ", " + table.Count(nodes, "node", "nodes")
 	}
-	sum := counts{}
-	for _, m := range models {
-		for p, n := range m.Counts {
-			sum[p] += n
+	var parts []string
+	for _, p := range places() {
+		var sum int
+		for _, m := range models {
+			sum += m.Spread.Places[p.Place]
+		}
+		if sum > 0 {
+			parts = append(parts, fmt.Sprint(sum, " ", p.Text()))
 		}
 	}
-	var parts []string
-	for _, s := range sum.Shares() {
-		parts = append(parts, fmt.Sprint(s.Count, " ", s.Text()))
+	if len(parts) > 0 {
+		a.Text = "Copies: " + strings.Join(parts, ", ") + ". "
 	}
-	if a.Text = "No node has a model."; len(parts) > 0 {
-		a.Text = "Copies: " + strings.Join(parts, ", ") + "."
+	if !d.hasAllNodes() {
+		a.Text += "Not all copies are known."
 	}
+	a.Text = cmp.Or(a.Text, "No node has a model.")
 	return a
 }
 
-func lateAnswer(models []*model, transfers []transfer, c choice) answer {
+func lateAnswer(models []*model, transfers []transfer, d *Data, c choice) answer {
 	a := answer{Question: "What is late?", Head: "Nothing", Text: "No model is on its way.", Tone: toneGood, Link: "#models"}
+	if !d.hasAllModels() || !d.hasAllNodes() {
+		a.Head, a.Text, a.Tone = "Not known", "The page does not see all models and nodes.", tonePlain
+	}
 	with := func(t tone) []*model {
 		return slices.DeleteFunc(slices.Clone(models), func(m *model) bool { return m.Tone != t })
 	}
@@ -165,12 +193,13 @@ func lateAnswer(models []*model, transfers []transfer, c choice) answer {
 }
 
 // diskAnswer gets the result of byRoom.
-func diskAnswer(disks []node) answer {
-	a := answer{Question: "Which disk fills next?", Head: "Not known", Text: "No node has reported its disk.", Tone: tonePlain, Link: "#disks"}
+func diskAnswer(disks []node, c choice) answer {
+	a := answer{Question: "Which disk fills next?", Head: "Not known", Text: "No disk is known.", Tone: tonePlain, Link: "#disks"}
 	if len(disks) == 0 {
 		return a
 	}
 	n := disks[0]
+	a.Link = c.OfNode(n.Cluster.Name, n.Name)
 	a.Head, a.Text = n.Name, "It has room for "+table.Bytes(max(0, n.RoomLeft))+" more."
 	if n.IsFull() {
 		a.Tone, a.Text = toneBad, "It has no room for another model."

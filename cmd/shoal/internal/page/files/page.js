@@ -84,7 +84,7 @@ function showLoss(reason) {
   if (lost.textContent !== text) lost.textContent = text; // a screen reader reads each change aloud
   lost.hidden = !reason;
   document.body.classList.toggle("lost", Boolean(reason));
-  live.textContent = reason ? "Not connected" : `Live, ${lastAnswer.toLocaleTimeString()}`;
+  live.textContent = reason ? "Not connected" : `${main.dataset.live}, ${lastAnswer.toLocaleTimeString()}`;
 }
 
 /** @returns {Promise<void>} */
@@ -101,7 +101,7 @@ async function refresh() {
       showLoss("this address is no longer valid. Use the one that the command has printed.");
       return;
     }
-    updateChildren(main, fresh);
+    update(main, fresh);
     lastAnswer = new Date();
     showLoss("");
   } catch {
