@@ -84,6 +84,9 @@ func TestPage(t *testing.T) {
 	b.Shows("#live", "Incomplete")
 	b.Shows("#answers", "Not all copies are known")
 	b.Shows(bge, "as last reported")
+	if text := b.Text("#models"); strings.Contains(text, "arriving") {
+		t.Errorf("nothing is known to arrive: %s", text)
+	}
 	if green := b.Text("main .good"); green != "" {
 		t.Errorf("a cluster cannot be asked, but this is green: %s", green)
 	}
@@ -205,6 +208,7 @@ func (u watcher) followTransfer() {
 func (u watcher) followFirstPod() {
 	const row = "#models tr[data-key='default.lazy']"
 	b, node := u.browser, u.cluster.Nodes[1].Name
+	importReader(u.t, u.cluster.Nodes[1])
 	u.sample.putModel("lazy", 2<<20)
 	u.apply(strings.Replace(fmt.Sprintf(preloadedEverywhere, "lazy"), ", preloadConfig: {nodeSelector: {nodegroup: dev}}", "", 1))
 	b.Open(u.url + "?model=default.lazy")
@@ -256,6 +260,22 @@ func (u watcher) seeFailures() {
 	}
 }
 
+// readWithoutNodes: a user who may read models, but is no viewer, gets the counts of their status, and no other figure.
+func (u watcher) readWithoutNodes(kubeconfig string) {
+	b := u.browser
+	u.run("kubectl", "create", "rolebinding", "reader", "--clusterrole=shoal-model-reader", "--user=guest")
+	u.prints("yes", "auth", "can-i", "list", "modeldistributions", "--as=guest")
+	b.Open(u.dashboard("--kubeconfig", kubeconfig, "--namespace=default"))
+	b.Shows("#models tr[data-key='default.qwen3-mini']", "as last reported ? ?") // its Pods and its last use
+	b.Shows("#models tr[data-key='default.lazy']", "not known")
+	b.Shows("body", "Live", "Not all copies are known")
+	if green := b.Text("main .good"); green != "" {
+		u.t.Errorf("no node is known, but this is green: %s", green)
+	}
+	b.Photograph("no-viewer")
+	u.run("kubectl", "delete", "rolebinding", "reader")
+}
+
 // lackRights gives a user more and more rights, and then takes them away while the page is open.
 func (u watcher) lackRights() {
 	t, b := u.t, u.browser
@@ -284,13 +304,10 @@ func (u watcher) lackRights() {
 	u.run("kubectl", "create", "role", "models", "--namespace=team", "--verb=get,list", "--resource=modeldistributions")
 	u.run("kubectl", "create", "rolebinding", "models", "--namespace=team", "--role=models", "--user=guest")
 	u.prints("yes", "auth", "can-i", "list", "modeldistributions", "--namespace=team", "--as=guest")
+	u.readWithoutNodes(guest)
 	b.Open(u.dashboard("--kubeconfig", guest))
 	b.Shows("main", "team/own", "only those of the namespace team", "you may not see the nodes")
 	hides("bge-small", node)
-	b.Shows("#models tr[data-key='team.own']", "? ?") // its Pods and its last use
-	b.Shows("#answers", "Not all copies are known")
-	b.Shows("#live", "Live")
-	b.Photograph("no-viewer")
 	u.expect(u.fails("bin/shoal", "status", "own", "--nodes", "--kubeconfig", guest), "shoal-viewer")
 
 	u.run("kubectl", "create", "clusterrolebinding", "guest", "--clusterrole=shoal-viewer", "--user=guest")

@@ -67,8 +67,8 @@ func (f Fleet) SpreadOf(d *v1alpha1.ModelDistribution) Spread {
 		c := f.cluster(status.Name)
 		if k, ok := c.findModel(status.Replica); ok {
 			s.add(c, k)
-		} else if !c.Settled || status.Ready {
-			s.addStatus(status)
+		} else if status.Replica != "" && (!c.Settled || status.Ready) {
+			s.addStatus(status, len(f.Clusters) > 0 && c.Fails())
 		}
 	}
 	return s
@@ -106,7 +106,11 @@ func (s *Spread) add(c *Cluster, k int) {
 	s.IsRead = s.IsRead || m.MirrorReads || m.Bytes > 0 || s.Complete() > 0
 }
 
-func (s *Spread) addStatus(status v1alpha1.ClusterStatus) {
+// Fails reports whether the cluster should list its nodes, and does not.
+func (c Cluster) Fails() bool { return c.Error != "" && !c.Indirect }
+
+// addStatus adds the counts of a cluster that lists no nodes. If it fails, nothing shows that the model still arrives there.
+func (s *Spread) addStatus(status v1alpha1.ClusterStatus, fails bool) {
 	n := status.Nodes
 	s.Partial, s.FromStatus = true, s.FromStatus || n.Wanted > 0
 	if status.Unreachable {
@@ -116,7 +120,11 @@ func (s *Spread) addStatus(status v1alpha1.ClusterStatus) {
 	s.Places[wire.PlaceMemory] += int(n.InMemory)
 	s.Places[wire.PlaceDisk] += int(n.OnDisk - n.InMemory)
 	s.Places[wire.PlaceFailed] += int(n.Failed)
-	s.Places[wire.PlaceWanted] += int(max(0, n.Wanted-n.OnDisk-n.Failed))
+	rest := wire.PlaceWanted
+	if fails {
+		rest = wire.PlaceUnknown
+	}
+	s.Places[rest] += int(max(0, n.Wanted-n.OnDisk-n.Failed))
 }
 
 // Complete returns how many nodes have all of the model.

@@ -96,7 +96,8 @@ func fromDistribution(md *v1alpha1.ModelDistribution, fleet nodeview.Fleet) *mod
 	m.Summary = strings.Join(append([]string{d.Summary}, notes...), " ")
 	nodesTone, nodesState := lookOf(state)
 	nodes := &m.Steps[len(m.Steps)-1]
-	if nodes.State == distribution.StepDone { // which is also so without a preload
+	// The status calls that step done if there is no preload, and waits for a silent node.
+	if nodes.State == distribution.StepDone || nodes.State == distribution.StepWaiting && state == nodeview.StateUnknown {
 		nodes.State, nodes.Lines = nodesState, append(nodes.Lines, notes...)
 	}
 	switch {
@@ -126,6 +127,10 @@ func fromDistribution(md *v1alpha1.ModelDistribution, fleet nodeview.Fleet) *mod
 // that a refresh has replaced.
 func fromNodes(id string, use nodeview.Use, spread nodeview.Spread) *model {
 	m := &model{ID: id, Name: id, Version: spread.Version(), Label: string(spread.State()), Use: use, Spread: spread}
+	if name, _, isReplaced := strings.Cut(id, "@"); isReplaced { // see wire.EarlierName
+		m.Name, m.Use.MorePods = name+", earlier", true
+		m.Use.Gaps = append(m.Use.Gaps, "Its Pods count for "+name+".")
+	}
 	registry := distribution.Step{Name: "Registry", State: distribution.StepDone, Lines: []string{spread.Reference}}
 	nodes := distribution.Step{Name: "Nodes", Lines: append([]string{spread.Count(m.Version)}, spread.Notes()...)}
 	m.Tone, nodes.State = lookOf(spread.State())

@@ -80,6 +80,13 @@ func TestReadyDistribution(t *testing.T) {
 			place: "D", change: func(d *Data) { d.Fleet.Clusters[0] = nodeview.Cluster{Name: "east", Error: "down"} },
 			label: "Ready", tone: tonePlain, says: "not known", live: "Incomplete", late: "Not known",
 		},
+		"a cluster does not answer during a preload": {
+			place: "D", change: func(d *Data) {
+				d.Fleet.Clusters[0] = nodeview.Cluster{Name: "east", Error: "down"}
+				d.Distributions[0].Status.Clusters[0].Nodes = v1alpha1.NodesStatus{Wanted: 2, OnDisk: 1}
+			},
+			label: "Ready, needs help", tone: toneBad, live: "Incomplete", late: "1 model needs help",
+		},
 		"no viewer": {
 			place: "D", change: func(d *Data) { d.Fleet, d.FleetErr = nodeview.Fleet{}, nodeview.DeniedError{} },
 			label: "Ready", tone: tonePlain, says: "not known", live: "Live", late: "Not known",
@@ -134,6 +141,12 @@ func TestView(t *testing.T) {
 		},
 		"one node of a namespace": {
 			change: func(d *Data) { d.Namespace = "team" }, query: "node=n07", shows: []string{"Node n07"}, hides: []string{"other.m"},
+		},
+		"a replaced image": {
+			change: func(d *Data) {
+				d.Fleet.Clusters[0].Models[0] = wire.ModelUse{Name: "other.m@0123456789ab", Reference: "r:5000/m@sha256:0123456789abcdef"}
+			},
+			query: "model=other.m@0123456789ab", shows: []string{"other.m, earlier 0123456789ab", "Pods unknown Its Pods count for other.m."},
 		},
 		"a late page":   {query: "nodes=77", shows: []string{"26 to 30 of 30"}},
 		"a wrong model": {query: "model=gone", shows: []string{"there is no model gone"}},

@@ -36,12 +36,11 @@ func (d *Data) hasAllNodes() bool { return d.FleetErr == nil && len(d.Fleet.Gaps
 
 // liveText says whether the sources answer. What the user may not see, and what an engine does not pass on, is no fault.
 func (d *Data) liveText(isBlank bool) string {
-	fails := func(c nodeview.Cluster) bool { return c.Error != "" && !c.Indirect }
 	fleetFails := d.FleetErr != nil && !errors.Is(d.FleetErr, nodeview.DeniedError{})
 	switch {
 	case isBlank:
 		return "No data"
-	case d.DistributionsErr != nil || fleetFails || slices.ContainsFunc(d.Fleet.Clusters, fails):
+	case d.DistributionsErr != nil || fleetFails || slices.ContainsFunc(d.Fleet.Clusters, nodeview.Cluster.Fails):
 		return "Incomplete"
 	}
 	return "Live"

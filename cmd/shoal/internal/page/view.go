@@ -67,7 +67,7 @@ func newView(title string, d Data, c choice, now time.Time) view {
 	}
 	nodes, transfers := listNodes(d.Fleet), listTransfers(d.Fleet, byID)
 	v.Answers = []answer{
-		whereAnswer(models, len(nodes), &d), lateAnswer(models, transfers, &d, c), diskAnswer(byRoom(nodes), c),
+		whereAnswer(models, len(nodes), &d), lateAnswer(models, transfers, &d, c), diskAnswer(byRoom(nodes), &d, c),
 	}
 
 	v.Columns, v.Chosen = models, byID[c.Model]
@@ -193,7 +193,7 @@ func lateAnswer(models []*model, transfers []transfer, d *Data, c choice) answer
 }
 
 // diskAnswer gets the result of byRoom.
-func diskAnswer(disks []node, c choice) answer {
+func diskAnswer(disks []node, d *Data, c choice) answer {
 	a := answer{Question: "Which disk fills next?", Head: "Not known", Text: "No disk is known.", Tone: tonePlain, Link: "#disks"}
 	if len(disks) == 0 {
 		return a
@@ -203,6 +203,9 @@ func diskAnswer(disks []node, c choice) answer {
 	a.Head, a.Text = n.Name, "It has room for "+table.Bytes(max(0, n.RoomLeft))+" more."
 	if n.IsFull() {
 		a.Tone, a.Text = toneBad, "It has no room for another model."
+	}
+	if !d.hasAllNodes() {
+		a.Text += " Not all disks are known."
 	}
 	return a
 }
