@@ -146,7 +146,7 @@ func TestView(t *testing.T) {
 			change: func(d *Data) {
 				d.Fleet.Clusters[0].Models[0] = wire.ModelUse{Name: "other.m@0123456789ab", Reference: "r:5000/m@sha256:0123456789abcdef"}
 			},
-			query: "model=other.m@0123456789ab", shows: []string{"other.m, earlier 0123456789ab", "Pods unknown Its Pods count for other.m."},
+			query: "model=other.m@0123456789ab", shows: []string{"other.m, earlier 0123456789ab", "Pods unknown", "Its Pods count for other.m."},
 		},
 		"a late page":   {query: "nodes=77", shows: []string{"26 to 30 of 30"}},
 		"a wrong model": {query: "model=gone", shows: []string{"there is no model gone"}},
