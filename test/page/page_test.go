@@ -1,6 +1,7 @@
 package page
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -8,9 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/testkit/browser"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -127,6 +132,24 @@ func TestLargeRegion(t *testing.T) {
 	b := browser.Start(t)
 	r := newLargeRegion(t)
 	r.reportAll(t, largeNodes)
+	var further atomic.Int64 // bytes of node-030
+	ctx, stop := context.WithCancel(t.Context())
+	var nodes sync.WaitGroup
+	defer nodes.Wait()
+	defer stop()
+	nodes.Go(func() { // on a slow machine, the nodes would otherwise be silent before the last key is pressed
+		for range concurrent.Ticks(ctx, 5*time.Second, nil) {
+			for node := range largeNodes {
+				bytes := int64(gib)
+				if node == 30 {
+					bytes += further.Load()
+				}
+				if err := r.Control.Report(ctx, r.progress(node, bytes)); err != nil && ctx.Err() == nil {
+					t.Error(err)
+				}
+			}
+		}
+	})
 	b.Open(r.url)
 	b.Shows("body", "50 models, 1000 nodes", "1000 arriving", "Which disk fills next? node-999", "1 to 25 of 1000")
 	if dir := os.Getenv("SHOAL_SCREENSHOTS"); dir != "" {
@@ -152,7 +175,7 @@ func TestLargeRegion(t *testing.T) {
 	// An update keeps the focus, and what the user has typed.
 	tabTo("input[name=node]")
 	b.Press("node-7")
-	must(t, r.Control.Report(t.Context(), r.progress(30, 8*gib)))
+	further.Store(7 * gib)
 	b.Shows("#nodes", "node-030 ↓ 50%")
 	b.Press("77" + browser.Enter)
 	b.Shows("#transfers tbody", "node-777 default.model-00 000000000000 1GiB of 16GiB")
