@@ -140,7 +140,7 @@ func fromNodes(id string, use nodeview.Use, spread nodeview.Spread) *model {
 		registry.State, registry.Lines = distribution.StepBlocked, append(registry.Lines, spread.MirrorError)
 		nodes.State = distribution.StepWaiting
 	case !spread.IsRead:
-		registry.State, registry.Lines = distribution.StepUnknown, append(registry.Lines, "no node has read the image")
+		registry.State, registry.Lines = distribution.StepUnknown, append(registry.Lines, "no node reports that it has read the image")
 	}
 	m.Steps = []distribution.Step{registry, nodes}
 	m.addPods()
