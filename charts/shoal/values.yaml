@@ -262,7 +262,7 @@ registry:
     copyVolume: false
   # How much of its volume it leaves free, as a share or in bytes. Empty: `peer.keepFree`. Use `1GiB` for a volume that nothing else uses
   keepFree: ""
-  # Groups that may connect to it through the API server, to upload a folder or sign a model. Both also need the right to create ModelDistributions
+  # Groups that may connect to it through the API server, to upload, sign or pull a model. These also need the right to create ModelDistributions
   uploadGroups: ["system:authenticated"]
 
 tracker:

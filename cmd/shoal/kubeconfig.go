@@ -1,14 +1,19 @@
 package main
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+	orasregistry "oras.land/oras-go/v2/registry"
 
+	"github.com/shoal-project/shoal/cmd/shoal/images"
 	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/kube/apiproxy"
 )
 
@@ -18,10 +23,27 @@ type kubeFlags struct {
 }
 
 func (f *kubeFlags) register(cmd *cobra.Command) {
+	f.registerCluster(cmd)
+	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "", "namespace (default: that of the context, or default)")
+}
+
+func (f *kubeFlags) registerCluster(cmd *cobra.Command) {
 	fl := cmd.Flags()
 	fl.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig file (default: $KUBECONFIG, then ~/.kube/config, then the account of the Pod)")
 	fl.StringVar(&f.context, "context", "", "context of the kubeconfig (default: the current context)")
-	fl.StringVarP(&f.namespace, "namespace", "n", "", "namespace (default: that of the context, or default)")
+}
+
+// builtInFlags implements images.ClusterFlags. The name of an image says its namespace.
+func builtInFlags(cmd *cobra.Command) images.LogInFunc {
+	var kube kubeFlags
+	kube.registerCluster(cmd)
+	return func(ctx context.Context, image orasregistry.Reference) (*builtin.Client, func(), error) {
+		client, err := kube.distributions(cmd.ErrOrStderr())
+		if err != nil {
+			return nil, nil, fmt.Errorf("%s is in a cluster's built-in registry: %w", image, err)
+		}
+		return client.ReadBuiltIn(ctx, image, cmd.ErrOrStderr())
+	}
 }
 
 var errNoCluster = errors.New("no cluster is configured: give --kubeconfig FILE, or set KUBECONFIG")

@@ -76,7 +76,7 @@ func root() *cobra.Command {
 		Version:       charts.Version(),
 	}
 	cmd.SetVersionTemplate(release.This().String() + "\n")
-	cmd.AddCommand(images.Commands()...)
+	cmd.AddCommand(images.Commands(builtInFlags)...)
 	cmd.AddCommand(distributeCommand(), refreshCommand(), pinCommand(), signCommand(), cacheCommand(), migrateCommand())
 	cmd.AddCommand(deleteImageCommand())
 	cmd.AddCommand(dashboardCommand(), doctorCommand())

@@ -2,18 +2,13 @@ package distribution
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os/exec"
-	"strings"
 	"time"
 
 	"github.com/opencontainers/go-digest"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	orasregistry "oras.land/oras-go/v2/registry"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
@@ -36,13 +31,6 @@ type SignOptions struct {
 	Out, Progress io.Writer
 }
 
-const (
-	// loginWait is how long Sign waits for the hub and the built-in registry.
-	loginWait = 2 * time.Minute
-	// cleanUpTime is how long Sign takes at most to end its login or its reservation, also after ^C.
-	cleanUpTime = 10 * time.Second
-)
-
 // Sign runs the cosign of PATH on the image from which the hub copies a model's signatures. It returns an error unless
 // the registry has a new signature afterwards.
 func (c *Client) Sign(ctx context.Context, opts SignOptions) error {
@@ -55,9 +43,7 @@ func (c *Client) Sign(ctx context.Context, opts SignOptions) error {
 		return err
 	}
 	is := selection{md.Namespace, md.Name}
-	s := &signing{SignOptions: opts, program: program, login: &distribution{
-		Client: c, DistributeOptions: DistributeOptions{Progress: opts.Progress}, is: is, password: rand.Text(),
-	}}
+	s := &signing{SignOptions: opts, program: program, login: c.newLogin(is, opts.Progress)}
 	if err := s.run(ctx, md); err != nil {
 		return fmt.Errorf("modeldistribution %s/%s: %w", is.namespace, is.name, err)
 	}
@@ -81,9 +67,7 @@ func (s *signing) run(ctx context.Context, md *v1alpha1.ModelDistribution) (err 
 	fmt.Fprintf(s.Progress, "model:    %s:%s\nsource:   %q\nrevision: %q\nimage:    %s\n",
 		md.Spec.ModelName, md.Spec.ModelVersion, sourceText(&md.Spec.ModelSource), md.Status.Revision, s.image)
 	if s.image.Registry == builtin.Host {
-		if err = s.runOnBuiltIn(ctx, md); errors.Is(err, errUploadRefused) { // there are no files
-			err = errors.New(strings.TrimPrefix(err.Error(), errUploadRefused.Error()+": "))
-		}
+		err = s.runOnBuiltIn(ctx, md)
 	} else {
 		err = s.runDirectly(ctx)
 	}
@@ -91,7 +75,7 @@ func (s *signing) run(ctx context.Context, md *v1alpha1.ModelDistribution) (err 
 		return err
 	}
 	fmt.Fprintf(s.Progress, "modeldistribution %s/%s signed\n", md.Namespace, md.Name)
-	if err := s.annotate(ctx, v1alpha1.SignedAtAnnotation, time.Now().UTC().Format(time.RFC3339Nano)); err != nil {
+	if err := s.login.annotate(ctx, v1alpha1.SignedAtAnnotation, time.Now().UTC().Format(time.RFC3339Nano)); err != nil {
 		fmt.Fprintln(s.Progress, "note: the hub cannot be told, and finds the signature at its next check:", err)
 	}
 	return nil
@@ -123,49 +107,10 @@ func (s *signing) runDirectly(ctx context.Context) error {
 
 // runOnBuiltIn gets a login that only adds signatures, and ends it afterwards.
 func (s *signing) runOnBuiltIn(ctx context.Context, md *v1alpha1.ModelDistribution) error {
-	if other := md.Annotations[builtin.UploadAnnotation]; other != "" && !builtin.IsSigningKey(other) {
-		return errors.New("its files are being uploaded: let shoal distribute finish, or remove the annotation " +
-			builtin.UploadAnnotation)
-	}
-	key := builtin.SigningKeyOf(s.login.password)
-	if err := s.annotate(ctx, builtin.UploadAnnotation, key); err != nil {
-		return fmt.Errorf("ask for a login to the built-in registry: %w", err)
-	}
-	defer s.cleanUp(ctx, "remove the annotation "+builtin.UploadAnnotation, func(ctx context.Context) error {
-		return readable(s.login.endUpload(ctx, key))
-	})
-	waiting, cancel := context.WithTimeout(ctx, loginWait)
-	defer cancel()
-	md, err := s.login.awaitRegistry(waiting, key)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("no login to the built-in registry after %s: run shoal doctor", loginWait)
-	}
+	client, logOut, err := s.login.logIn(ctx, md, builtin.SigningKeyOf(s.login.password))
 	if err != nil {
 		return err
 	}
-	client, err := s.login.connect(ctx, md.Status.Upload)
-	if err != nil {
-		return err
-	}
+	defer logOut()
 	return s.runThroughProxy(ctx, client)
-}
-
-// cleanUp calls undo, also if ctx has ended. A failure is only a note.
-func (s *signing) cleanUp(ctx context.Context, what string, undo func(context.Context) error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTime)
-	defer cancel()
-	if err := undo(ctx); err != nil {
-		fmt.Fprintf(s.Progress, "note: cannot %s: %v\n", what, err)
-	}
-}
-
-func (s *signing) annotate(ctx context.Context, key, value string) error {
-	added := metav1.ObjectMeta{Annotations: map[string]string{key: value}}
-	patch, err := json.Marshal(metav1.PartialObjectMetadata{ObjectMeta: added})
-	if err != nil {
-		return err
-	}
-	is, options := s.login.is, metav1.PatchOptions{FieldManager: "shoal-sign"}
-	_, err = s.login.distributions.Namespace(is.namespace).Patch(ctx, is.name, types.MergePatchType, patch, options)
-	return readable(err)
 }

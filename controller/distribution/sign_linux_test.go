@@ -187,7 +187,7 @@ func (b *signBed) sign(repo *registry.Repository, verify bool, flags string, cha
 	err = b.client.Sign(wait.Context(b.t), SignOptions{
 		Name: "m", Verify: verify, Flags: strings.Fields(flags), Open: openPlain, Out: out, Progress: out,
 	})
-	if builtin.IsSigningKey(b.annotation(builtin.UploadAnnotation)) {
+	if key := b.annotation(builtin.UploadAnnotation); key != "" && !builtin.IsUploadKey(key) {
 		b.t.Error("the login has not ended")
 	}
 	text, _ := os.ReadFile(out.Name())

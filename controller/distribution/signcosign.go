@@ -106,7 +106,7 @@ func (s *signing) runThroughProxy(ctx context.Context, client *builtin.Client) e
 		if err := repo.Reserve(ctx, tag, signatureRoom); err != nil {
 			return err
 		}
-		defer s.cleanUp(ctx, "end the reservation", func(ctx context.Context) error { return repo.EndReservation(ctx, tag) })
+		defer s.login.cleanUp(ctx, "end the reservation", func(ctx context.Context) error { return repo.EndReservation(ctx, tag) })
 	}
 	host, stop, err := s.startProxy(ctx, repo.Transport())
 	if err != nil {

@@ -38,7 +38,7 @@ type observedBuiltIn struct {
 	isSource bool
 	// isLeftover means that the object has used location before, and names other registries now.
 	isLeftover bool
-	// uploadKey is the builtin.UploadAnnotation of an upload that has not ended, and signingKey that of shoal sign.
+	// uploadKey is the builtin.UploadAnnotation of an upload that has not ended, and signingKey that of shoal sign or pull.
 	uploadKey, signingKey string
 	// roomRequest is the builtin.RoomAnnotation of that upload, and room the operation that answers it.
 	roomRequest string
@@ -64,7 +64,7 @@ func builtInUse(md *v1alpha1.ModelDistribution) observedBuiltIn {
 	b := observedBuiltIn{location: registries.BuiltInLocation(md), isUpload: registries.IsUpload(md), isSource: registries.HasBuiltInSource(&md.Spec)}
 	b.isTarget = slices.ContainsFunc(registries.Locations(&md.Spec), b.isOwn)
 	b.isLeftover = md.Status.BuiltInImage != "" && !b.isTarget && !b.isUpload
-	if key := md.Annotations[builtin.UploadAnnotation]; builtin.IsSigningKey(key) {
+	if key := md.Annotations[builtin.UploadAnnotation]; !builtin.IsUploadKey(key) {
 		b.signingKey = key
 	} else if b.isUpload {
 		b.uploadKey = key

@@ -40,17 +40,20 @@ func NewUploadServer(cache client.Reader) http.Handler {
 	return mux
 }
 
-// grantOf returns what a password may write: the model of an upload, or the signatures of a packed image.
+// grantOf returns what a password may do: upload a model, or sign or read a packed image.
 func grantOf(md *v1alpha1.ModelDistribution, password string) (grant builtin.Grant, ok bool) {
 	hasKey := func(key string) bool {
 		return subtle.ConstantTimeCompare([]byte(key), []byte(md.Annotations[builtin.UploadAnnotation])) == 1
 	}
+	isStored := md.Status.Digest != "" && md.Status.BuiltInImage != ""
 	switch own := registries.BuiltInLocation(md); {
 	case !md.DeletionTimestamp.IsZero():
 	case hasKey(builtin.KeyOf(password)) && registries.IsUpload(md):
 		return builtin.Grant{Repository: own.Repository, Tag: own.Tag}, true
-	case hasKey(builtin.SigningKeyOf(password)) && md.Status.Digest != "" && md.Status.BuiltInImage != "":
+	case hasKey(builtin.SigningKeyOf(password)) && isStored:
 		return builtin.SigningGrant(own.Repository, digest.Digest(md.Status.Digest)), true
+	case hasKey(builtin.ReadingKeyOf(password)) && isStored:
+		return builtin.Grant{Reads: builtin.Version{Repository: own.Repository, Tag: own.Tag}}, true
 	}
 	return grant, false
 }

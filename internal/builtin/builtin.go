@@ -65,7 +65,7 @@ type Storage struct {
 }
 
 // UploadAnnotation is on a ModelDistribution while a person uploads its files. The value is the KeyOf a password,
-// which may then write the model's version.
+// which may then write the model's version. SigningKeyOf and ReadingKeyOf give logins with fewer rights.
 const UploadAnnotation = "shoal.dev/upload"
 
 // KeyOf returns the value of UploadAnnotation for a password. Passwords are random, so it does not reveal them.
@@ -84,15 +84,20 @@ func IsRoomRequestOf(request, key string) bool {
 	return ok && err == nil
 }
 
-// signingPrefix marks a value of UploadAnnotation whose password may only add signatures. A hub of an earlier release
-// accepts no password for such a value.
-const signingPrefix = "sign:"
+// These mark a value of UploadAnnotation whose password may only add signatures, or only read. A hub that does not
+// know a prefix accepts no password for it.
+const signingPrefix, readingPrefix = "sign:", "read:"
 
 // SigningKeyOf is KeyOf for the password of `shoal sign`.
 func SigningKeyOf(password string) string { return signingPrefix + KeyOf(password) }
 
-// IsSigningKey reports whether a value of UploadAnnotation comes from SigningKeyOf.
-func IsSigningKey(key string) bool { return strings.HasPrefix(key, signingPrefix) }
+// ReadingKeyOf is KeyOf for the password of `shoal pull`.
+func ReadingKeyOf(password string) string { return readingPrefix + KeyOf(password) }
+
+// IsUploadKey reports whether a value of UploadAnnotation stands for an upload, and not for a lesser login.
+func IsUploadKey(key string) bool {
+	return key != "" && !strings.HasPrefix(key, signingPrefix) && !strings.HasPrefix(key, readingPrefix)
+}
 
 // SigningGrant returns the Grant of a login that adds signatures to the image d. Its Tag is that of no version, so a
 // registry of an earlier release, which ignores Signs, lets it replace none.
@@ -109,6 +114,15 @@ type Grant struct {
 	Tag string `json:"tag,omitempty"`
 	// Signs is set if the login may only add signatures to this image.
 	Signs digest.Digest `json:"signs,omitempty"`
+	// Reads is set instead of all other fields if the login may only read one image, with its signatures. So a
+	// registry that does not know the field allows nothing.
+	Reads Version `json:"reads,omitzero"`
+}
+
+// Version names the image of one version of a model.
+type Version struct {
+	Repository string `json:"repository"`
+	Tag        string `json:"tag"`
 }
 
 // UploadsPath is where the hub checks the password of an upload. NAMESPACE/NAME of the ModelDistribution follows.

@@ -72,7 +72,7 @@ spec:
   validations:
   - expression: >-
       authorizer.group("ack.alibabacloud.com").resource("modeldistributions").namespace(request.namespace).check("create").allowed()
-    message: uploading a model needs the right to create ModelDistributions in its namespace
+    message: uploading, signing or pulling a model needs the right to create ModelDistributions in its namespace
     reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1

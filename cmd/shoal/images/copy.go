@@ -15,7 +15,7 @@ import (
 	"github.com/shoal-project/shoal/model/publish"
 )
 
-func copyCommand() *cobra.Command {
+func copyCommand(cluster ClusterFlags) *cobra.Command {
 	var (
 		from, to registryFlags
 		state    string
@@ -79,6 +79,7 @@ Credentials are those of "docker login" for each of the registries.`,
 		},
 	}
 	from.register(cmd, "from-", "the registry of SRC")
+	from.logIn = cluster(cmd)
 	to.register(cmd, "to-", "the registry of DST")
 	registerLostSignatures(cmd, &unsigned)
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object on the last line of stdout")
@@ -100,10 +101,7 @@ func (f *registryFlags) openSource(ctx context.Context, reference string, t *tra
 	case layout != nil:
 		return ocilayout.Open(*layout)
 	}
-	if src, err = f.openImage(ctx, reference, t); err != nil {
-		return nil, nil, err
-	}
-	return src, src.Close, nil
+	return f.openImage(ctx, reference, t)
 }
 
 // copyToLayout is like copyImage, for an OCI layout.

@@ -18,7 +18,7 @@ import (
 	"github.com/shoal-project/shoal/model/publish"
 )
 
-func inspectCommand() *cobra.Command {
+func inspectCommand(cluster ClusterFlags) *cobra.Command {
 	var (
 		from   registryFlags
 		asJSON bool
@@ -29,11 +29,11 @@ func inspectCommand() *cobra.Command {
 		Example: "  shoal inspect registry.example.com/models/qwen3-8b:v2",
 		Args:    usage.Args("REF"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			repo, err := from.openImage(cmd.Context(), args[0], nil)
+			repo, closeImage, err := from.openImage(cmd.Context(), args[0], nil)
 			if err != nil {
 				return err
 			}
-			defer repo.Close()
+			defer closeImage()
 			image, err := model.Resolve(cmd.Context(), repo, repo.Reference.Reference)
 			if cause, ok := errors.AsType[*model.OrdinaryError](err); ok {
 				return printOrdinaryImage(cmd.Context(), cmd.OutOrStdout(), asJSON, repo, args[0], cause)
@@ -49,6 +49,7 @@ func inspectCommand() *cobra.Command {
 		},
 	}
 	from.register(cmd, "", "the registry")
+	from.logIn = cluster(cmd)
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object")
 	return cmd
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/shoal-project/shoal/model/publish"
 )
 
-func pullCommand() *cobra.Command {
+func pullCommand(cluster ClusterFlags) *cobra.Command {
 	var (
 		from     registryFlags
 		policy   policyFlags
@@ -31,10 +31,14 @@ verifies every byte, and DIR appears only when it is complete. The files are rea
 If the command was stopped, run it again to continue. Until then, the finished part is in a folder whose name ends in .partial.
 If DIR already has the model, the command verifies the files and downloads nothing.
 
+An image in a cluster's built-in registry, such as an upload, is registry.shoal.internal/NAMESPACE/MODEL:VERSION. It comes
+through the API server, and needs the same rights as an upload.
+
 With --key or --signature-policy, the command checks the signature before it downloads, as "shoal verify" does. Files
 that model.sig covers are hashed before they appear. A rule with the mode warn only prints a warning.`,
-		Example: "  shoal pull registry.example.com/models/qwen3-8b:v2 ./qwen3-8b",
-		Args:    usage.Args("REF", "DIR"),
+		Example: `  shoal pull registry.example.com/models/qwen3-8b:v2 ./qwen3-8b
+  shoal pull registry.shoal.internal/team-a/my-model:v1 ./my-model`,
+		Args: usage.Args("REF", "DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			rule, err := policy.loadRule(cmd)
 			if err != nil {
@@ -42,11 +46,11 @@ that model.sig covers are hashed before they appear. A rule with the mode warn o
 			}
 			t, end := startDisplay(cmd, "pulling")
 			defer end()
-			repo, err := from.openImage(cmd.Context(), args[0], t)
+			repo, closeImage, err := from.openImage(cmd.Context(), args[0], t)
 			if err != nil {
 				return err
 			}
-			defer repo.Close()
+			defer closeImage()
 			res, signer, err := pullByRule(cmd.Context(), rule, repo, args[1],
 				publish.PullConfig{Parallel: parallel, Progress: t.progress, Log: t.log})
 			end()
@@ -69,6 +73,7 @@ that model.sig covers are hashed before they appear. A rule with the mode warn o
 		},
 	}
 	from.register(cmd, "", "the registry")
+	from.logIn = cluster(cmd)
 	policy.register(cmd)
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object on the last line of stdout")
 	cmd.Flags().IntVar(&parallel, "parallel", 0, "number of layers that are pulled in parallel (0: a good default)")

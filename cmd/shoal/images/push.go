@@ -29,8 +29,8 @@ const rulesWarning = "the packing rules 3 %s, so the digest differs from that of
 	"To repeat such a push, add --packing-rules 2. To end this warning, add --packing-rules 3"
 
 // Commands returns the commands.
-func Commands() []*cobra.Command {
-	return []*cobra.Command{pushCommand(), pullCommand(), copyCommand(), inspectCommand(), verifyCommand()}
+func Commands(cluster ClusterFlags) []*cobra.Command {
+	return []*cobra.Command{pushCommand(), pullCommand(cluster), copyCommand(cluster), inspectCommand(cluster), verifyCommand(cluster)}
 }
 
 func pushCommand() *cobra.Command {
@@ -65,11 +65,11 @@ func pushCommand() *cobra.Command {
 			uploads.LimitGarbage()
 			t, end := startDisplay(cmd, "pushing")
 			defer end()
-			repo, err := to.openImage(cmd.Context(), args[1], t)
+			repo, closeImage, err := to.openImage(cmd.Context(), args[1], t)
 			if err != nil {
 				return err
 			}
-			defer repo.Close()
+			defer closeImage()
 			src, err := from.open(cmd.Context(), args[0], state, t)
 			if err != nil {
 				return err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 	"github.com/spf13/cobra"
+	orasregistry "oras.land/oras-go/v2/registry"
 
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/cloud"
@@ -21,7 +22,15 @@ type registryFlags struct {
 	tls       registry.TLSFiles
 	help      registry.Help // the names of these flags, for errors
 	retry     registry.Retry
+	// logIn is nil if the command does not read the built-in registry.
+	logIn LogInFunc
 }
+
+// LogInFunc returns a way to one image of the built-in registry. Unless it fails, the caller calls logOut.
+type LogInFunc func(ctx context.Context, image orasregistry.Reference) (client *builtin.Client, logOut func(), err error)
+
+// ClusterFlags adds the flags that choose a cluster to a command, and returns the way to its built-in registry.
+type ClusterFlags func(*cobra.Command) LogInFunc
 
 // register adds the flags. A command with two registries gives each its own prefix. The parameter which names the
 // registry in the help texts, such as "the registry of SRC".
@@ -82,18 +91,49 @@ func (f *registryFlags) blameFlag(err error) error {
 	return err
 }
 
-// openImage is like open, but reference must have a tag or a digest.
-func (f *registryFlags) openImage(ctx context.Context, reference string, t *transferDisplay) (*registry.Repository, error) {
-	repo, err := f.open(ctx, reference, t)
-	if err == nil && repo.Reference.Reference == "" {
-		return nil, fmt.Errorf("%s names no image: add a tag, as in %s:v1", reference, reference)
+// openImage is like open, but reference must have a tag or a digest, and may be in the built-in registry. Unless there
+// is an error, the caller calls end.
+func (f *registryFlags) openImage(ctx context.Context, reference string, t *transferDisplay) (_ *registry.Repository, end func(), _ error) {
+	if image, err := userinput.ParseReference(reference); err == nil && isBuiltIn(image) && f.logIn != nil {
+		return f.openBuiltIn(ctx, image, t)
 	}
-	return repo, err
+	repo, err := f.open(ctx, reference, t)
+	if err != nil {
+		return nil, nil, err
+	}
+	if repo.Reference.Reference == "" {
+		return nil, nil, fmt.Errorf("%s names no image: add a tag, as in %s:v1", reference, reference)
+	}
+	return repo, repo.Close, nil
 }
 
-const builtInAdvice = "%s is in a cluster's built-in registry, which has no address: only Shoal's own components read it. " +
-	"To get the files, mount the model's claim in a Pod, or add a registry of your own to spec.targets.registries " +
-	"of its ModelDistribution, and use the image there. To put a model into it, use shoal distribute"
+func isBuiltIn(image orasregistry.Reference) bool {
+	return strings.EqualFold(image.Registry, builtin.Host)
+}
+
+func (f *registryFlags) openBuiltIn(ctx context.Context, image orasregistry.Reference, t *transferDisplay) (_ *registry.Repository, end func(), _ error) {
+	client, logOut, err := f.logIn(ctx, image)
+	if err != nil {
+		return nil, nil, err
+	}
+	cfg := registry.Config{Retry: f.retry}
+	if t != nil {
+		cfg.Retrying = t.retrying
+	}
+	repo, err := client.Open(image.Repository, cfg)
+	if err != nil {
+		logOut()
+		return nil, nil, err
+	}
+	repo.Reference.Reference = image.Reference
+	return repo, func() {
+		repo.Close()
+		logOut()
+	}, nil
+}
+
+const builtInAdvice = "%s is in a cluster's built-in registry, which has no address. " +
+	"To put a model into it, use shoal distribute. To get one out, use shoal pull or shoal copy"
 
 // checkReference also refuses a reference for which docker would use its default registry.
 func checkReference(reference string) error {
@@ -101,7 +141,7 @@ func checkReference(reference string) error {
 		return fmt.Errorf("%s is an OCI layout: bring it to a registry with shoal copy", reference)
 	}
 	ref, err := userinput.ParseReference(reference)
-	if err == nil && strings.EqualFold(ref.Registry, builtin.Host) {
+	if err == nil && isBuiltIn(ref) {
 		return fmt.Errorf(builtInAdvice, reference)
 	}
 	if err == nil && !strings.ContainsAny(ref.Registry, ".:") && ref.Registry != "localhost" {

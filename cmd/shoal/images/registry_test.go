@@ -21,8 +21,8 @@ func TestOnlyCopyTakesALayout(t *testing.T) {
 }
 
 func TestBuiltInRegistryHasNoAddress(t *testing.T) {
-	_, err := new(registryFlags).openImage(t.Context(), "registry.shoal.internal/team/m:v1", nil)
-	if err == nil || !strings.Contains(err.Error(), "built-in registry") || !strings.Contains(err.Error(), "spec.targets.registries") {
+	_, _, err := new(registryFlags).openImage(t.Context(), "registry.shoal.internal/team/m:v1", nil)
+	if err == nil || !strings.Contains(err.Error(), "built-in registry") || !strings.Contains(err.Error(), "shoal distribute") {
 		t.Errorf("got %v", err)
 	}
 }

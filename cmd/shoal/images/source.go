@@ -193,20 +193,20 @@ func (f *sourceFlags) openImage(ctx context.Context, reference string, t *transf
 	if len(f.files.Include)+len(f.files.Exclude) > 0 || f.files.OneCopy || f.files.Quantization != "" {
 		return openSource{}, errors.New("--weights, --quantization, --include and --exclude do not work for an image: remove them")
 	}
-	repo, err := new(registryFlags).openImage(ctx, reference, t)
+	repo, closeImage, err := new(registryFlags).openImage(ctx, reference, t)
 	if err != nil {
 		return openSource{}, err
 	}
 	files, err := publish.OpenImageSourceByRules(ctx, repo, repo.Reference.Reference, f.files.Rules)
 	switch {
 	case err != nil:
-		repo.Close()
+		closeImage()
 		return openSource{}, err
 	case files == nil:
-		return openSource{image: repo, close: repo.Close}, nil
+		return openSource{image: repo, close: closeImage}, nil
 	}
 	return openSource{files: files, close: func() {
 		files.Close()
-		repo.Close()
+		closeImage()
 	}}, nil
 }

@@ -35,7 +35,7 @@ type verified struct {
 	Format    string        `json:"format"`
 }
 
-func verifyCommand() *cobra.Command {
+func verifyCommand(cluster ClusterFlags) *cobra.Command {
 	var (
 		from   registryFlags
 		policy policyFlags
@@ -69,6 +69,7 @@ func verifyCommand() *cobra.Command {
 		},
 	}
 	from.register(cmd, "", "the registry")
+	from.logIn = cluster(cmd)
 	policy.register(cmd)
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object")
 	return cmd

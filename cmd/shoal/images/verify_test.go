@@ -67,7 +67,7 @@ func (r *signingRig) run(succeeds bool, want string, args ...string) {
 	r.t.Helper()
 	var out bytes.Buffer
 	cmd := &cobra.Command{SilenceUsage: true}
-	cmd.AddCommand(Commands()...)
+	cmd.AddCommand(Commands(func(*cobra.Command) LogInFunc { return nil })...)
 	cmd.SetOut(&out)
 	cmd.SetErr(&out)
 	cmd.SetArgs(args)

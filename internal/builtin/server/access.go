@@ -31,6 +31,7 @@ type target struct {
 	repository string
 	tag        string        // of a reservation or a manifest; "" for a manifest that is named by its digest
 	blob       digest.Digest // "" unless it is about a blob with a valid digest
+	manifest   digest.Digest // "" unless it is about a manifest that is named by its digest
 }
 
 type kind int
@@ -81,6 +82,8 @@ func parseTarget(r *http.Request) target {
 		to.kind = kindManifest
 		if reference := match.Vars["reference"]; !strings.Contains(reference, ":") {
 			to.tag = reference
+		} else {
+			to.manifest = digest.Digest(reference)
 		}
 	case v2.RouteNameBlobUpload, v2.RouteNameBlobUploadChunk:
 		to.kind = kindUpload
@@ -102,7 +105,7 @@ type caller struct {
 var errNoLogin = &refusal{
 	http.StatusUnauthorized, "UNAUTHORIZED",
 	"there is no valid login. Pods get a model through its claim, and shoal distribute uploads one. " +
-		"A second shoal distribute or shoal sign for a model ends the login of the first",
+		"A second shoal distribute, sign or pull for a model ends the login of the first",
 }
 
 // identify returns who has sent a request.
@@ -138,6 +141,11 @@ func (c caller) check(method string, to target) error {
 		allowed = isRead(method)
 	case c.role == certs.Mirror:
 		allowed = isRead(method) && (to.kind == kindManifest || to.kind == kindContent)
+	case c.grant.Reads.Repository != "":
+		if !isRead(method) || to.repository != c.grant.Reads.Repository {
+			return errOnlyReads(c.grant.Reads)
+		}
+		allowed = true // see checkReading
 	case to.repository != "" && to.repository == c.grant.Repository:
 		allowed = method != http.MethodDelete || to.kind == kindUpload || to.kind == kindReservation
 	}

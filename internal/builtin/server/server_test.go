@@ -37,6 +37,7 @@ import (
 
 // fixture is a registry behind TLS, on a disk of a given capacity. The login "a@v1" may write a/model:v1, and so on.
 // The login "a" is one that a hub of an earlier release has checked, and "a@sha256-HEX.sig" one of shoal sign.
+// "a@read-v1" only reads a/model:v1.
 type fixture struct {
 	inChunks bool // the test needs large shards
 
@@ -91,6 +92,9 @@ func (f *fixture) config() Config {
 			namespace, tag, _ := strings.Cut(user, "@")
 			if d, ok := sigformat.SubjectOf(tag); ok {
 				return builtin.SigningGrant(namespace+"/model", d), nil
+			}
+			if tag, ok := strings.CutPrefix(tag, "read-"); ok {
+				return builtin.Grant{Reads: builtin.Version{Repository: namespace + "/model", Tag: tag}}, nil
 			}
 			return builtin.Grant{Repository: namespace + "/model", Tag: tag}, nil
 		},

@@ -17,8 +17,12 @@ import (
 // modelPackSuffix is model.ModelPackSuffix, which this package must not import.
 const modelPackSuffix = "-modelpack"
 
-// checkVersion returns an error if a login would change a tag or a reservation of another version than its own.
+// checkVersion returns an error if a login would change a tag or a reservation of another version than its own. One
+// that only reads may not read another version either.
 func (l layout) checkVersion(ctx context.Context, grant builtin.Grant, method string, to target) error {
+	if grant.Reads.Repository != "" && to.kind != kindBase {
+		return l.checkReading(ctx, grant.Reads, to)
+	}
 	if to.tag == "" || isRead(method) {
 		return nil
 	}
