@@ -76,7 +76,7 @@ member:
 byName:
   # Namespaces whose Pods may [name models in the annotation `shoal.dev/use`](../../docs/by-name.md). They have to exist. `["*"]`: all but `kube-*` and Shoal's own. `auto`: the same, [if this installation can serve them](../../docs/by-name-limits.md#namespaces). `[]`: none, and Shoal gets no rights for it
   namespaces: auto
-  # Patterns of the sources that these Pods may name, such as `hf://Qwen/*` or `s3://models/*`. `*` matches any characters
+  # Patterns of the sources that these Pods may name, such as `hf://Qwen/*` or `s3://models/*`. `*` matches any characters. A namespace's own images in the built-in registry need none
   models: ["hf://*", "modelscope://*"]
   # Default of the option `weights` for new Pods. `one` [leaves out second copies of the weights](../../docs/files.md#one-copy-of-the-weights), `all` keeps them
   weights: all

@@ -64,9 +64,11 @@ func Add(mgr ctrl.Manager, cfg Config) (*Controller, error) {
 		podEvents: podEvents{recorder: mgr.GetEventRecorder("shoal-member"), told: map[toldNote]time.Time{}},
 	}
 	changes := handler.Funcs{
-		CreateFunc: func(_ context.Context, e event.CreateEvent, q queue) { enqueue(q, e.Object) },
-		UpdateFunc: func(_ context.Context, e event.UpdateEvent, q queue) { enqueue(q, e.ObjectNew) },
-		DeleteFunc: func(_ context.Context, e event.DeleteEvent, q queue) { enqueue(q, e.Object) },
+		CreateFunc: func(_ context.Context, e event.CreateEvent, q queue) { enqueue(q, e.Object, false) },
+		UpdateFunc: func(_ context.Context, e event.UpdateEvent, q queue) {
+			enqueue(q, e.ObjectNew, isOriginal(e.ObjectOld) && !isOriginal(e.ObjectNew))
+		},
+		DeleteFunc: func(_ context.Context, e event.DeleteEvent, q queue) { enqueue(q, e.Object, isOriginal(e.Object)) },
 	}
 	build := ctrl.NewControllerManagedBy(mgr).Named("byname").WatchesRawSource(pods.Changes(changes))
 	if len(cfg.Namespaces) > 0 {
@@ -81,9 +83,9 @@ type queue = workqueue.TypedRateLimitingInterface[ctrl.Request]
 // gatherTime lets one reconciliation see many of the Pods that are created together.
 const gatherTime = 100 * time.Millisecond
 
-// enqueue asks for a reconciliation of o's namespace, if o has to do with the annotation.
-func enqueue(q queue, o client.Object) {
-	if matters(o) {
+// enqueue asks for a reconciliation of o's namespace, if o has to do with the annotation, or was an original until now.
+func enqueue(q queue, o client.Object, wasOriginal bool) {
+	if matters(o) || wasOriginal {
 		q.AddAfter(ctrl.Request{NamespacedName: client.ObjectKey{Name: o.GetNamespace()}}, gatherTime)
 	}
 }
@@ -93,6 +95,12 @@ func matters(o client.Object) bool {
 		return pod.Annotations[modeluse.Annotation] != "" || len(claimsOf(pod)) > 0 || isInGroup(pod)
 	}
 	return modeluse.IsClaimName(o.GetName())
+}
+
+// isOriginal reports whether o is a person's ModelDistribution with an image in the built-in registry, which Pods may name.
+func isOriginal(o client.Object) bool {
+	md, ok := o.(*v1alpha1.ModelDistribution)
+	return ok && !matters(md) && md.Status.BuiltInImage != "" && md.Status.Digest != "" && md.DeletionTimestamp.IsZero()
 }
 
 // keepFields removes what this package does not read from claims.
@@ -164,8 +172,14 @@ func (c *Controller) read(ctx context.Context, name string, modelsFrom client.Re
 		err = errors.Join(modelsFrom.List(ctx, &models, client.InNamespace(name)), c.cache.List(ctx, &claims, client.InNamespace(name)))
 	}
 	err = errors.Join(err, c.pods.List(ctx, &pods, client.InNamespace(name), client.UnsafeDisableDeepCopy))
+	originals := map[string]bool{}
+	for i := range models.Items {
+		if md := &models.Items[i]; isOriginal(md) {
+			originals[md.Status.Digest] = true
+		}
+	}
 	in := namespace{
-		name: name, claims: claims.Items, pods: pods.Items,
+		name: name, claims: claims.Items, pods: pods.Items, originals: originals,
 		models: slices.DeleteFunc(models.Items, func(md v1alpha1.ModelDistribution) bool { return !matters(&md) }),
 	}
 	slices.SortFunc(in.pods, func(a, b corev1.Pod) int {

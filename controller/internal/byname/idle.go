@@ -11,11 +11,13 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/fewest"
+	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 // This file decides about models without Pods. It allows the hub to free them for their room
-// (hub/idle.go). It deletes only those that were never packed, and those beyond Policy.MaxIdle.
+// (hub/idle.go). It deletes only those that were never packed, those beyond Policy.MaxIdle, and those
+// that have outlasted their upload.
 
 // shortIdleTime replaces Policy.IdleTime for a model that cannot be packed, or whose room a Pod needs.
 const shortIdleTime = time.Minute
@@ -57,12 +59,32 @@ func (p *planner) age(md *v1alpha1.ModelDistribution, used bool) {
 		return
 	}
 	since, idle := p.unusedSince(md), p.IdleTime
+	if p.hasLostOriginal(md) {
+		p.deleteAt(md, since.Add(shortIdleTime))
+	}
 	isStuck := md.Status.NeededBytes > 0 || failure(md) != nil
 	if md.Status.Digest == "" && isStuck {
 		idle = min(idle, shortIdleTime)
 	}
 	p.unused = append(p.unused, unusedModel{md, since})
 	p.freeAt(md, since.Add(idle), cmp.Or(md.Annotations[v1alpha1.IdleAnnotation], v1alpha1.IdleUnused))
+}
+
+// hasLostOriginal reports whether md is a second tag for an image in the built-in registry that no ModelDistribution
+// has any more. That tag would keep the layers of a deleted checkpoint for ever. If the image is retained, the next Pod
+// gets it again.
+func (p *planner) hasLostOriginal(md *v1alpha1.ModelDistribution) bool {
+	isCopy := registries.HasBuiltInSource(&md.Spec) && md.Status.Digest != ""
+	return isCopy && !p.in.originals[md.Status.Revision] && !isPreloaded(md)
+}
+
+// deleteAt deletes an unused model when it is due.
+func (p *planner) deleteAt(md *v1alpha1.ModelDistribution, due time.Time) {
+	if p.now.Before(due) {
+		p.planAgainAt(due)
+	} else if !slices.Contains(p.remove, md) {
+		p.remove = append(p.remove, md)
+	}
 }
 
 func (p *planner) unusedSince(md *v1alpha1.ModelDistribution) time.Time {
@@ -83,8 +105,8 @@ func (p *planner) freeAt(md *v1alpha1.ModelDistribution, due time.Time, why stri
 		delete(md.Annotations, v1alpha1.IdleAnnotation)
 	case p.MaxIdle > 0 && wasPacked(md):
 		metav1.SetMetaDataAnnotation(&md.ObjectMeta, v1alpha1.IdleAnnotation, why)
-	case !slices.Contains(p.remove, md):
-		p.remove = append(p.remove, md)
+	default:
+		p.deleteAt(md, due)
 	}
 }
 

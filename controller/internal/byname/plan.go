@@ -35,6 +35,8 @@ type namespace struct {
 	pods   []corev1.Pod // that have not ended, the oldest first
 	models []v1alpha1.ModelDistribution
 	claims []corev1.PersistentVolumeClaim
+	// originals has the digests of the ModelDistributions for which isOriginal is true.
+	originals map[string]bool
 	// registry is known only while a model waits for room, or has failed.
 	registry registry
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
@@ -99,7 +100,9 @@ func (c *Config) checkModel(namespace string, m modeluse.Model) error {
 	switch {
 	case m.Kind == modeluse.Image && fleetregistry.IsReserved(m.Name):
 		return fmt.Errorf("%s: %w", m.Address(), fleetregistry.ErrReserved)
-	case !c.allows(m):
+	case isBuiltIn(m) && !c.allows(namespace, m):
+		return fmt.Errorf("%s is not an image of this namespace: name one that begins with oci://%s/%s/", m.Address(), builtin.Host, namespace)
+	case !c.allows(namespace, m):
 		return fmt.Errorf("%s is not allowed: choose a model that matches %q, or add it to Shoal's chart value byName.models",
 			m.Address(), c.Models)
 	case m.Endpoint != "" && !isEndpoint(c.mirrors()[m.Kind]) && !slices.ContainsFunc(c.Endpoints, isEndpoint):
@@ -110,7 +113,18 @@ func (c *Config) checkModel(namespace string, m modeluse.Model) error {
 	return nil
 }
 
-func (c *Config) allows(m modeluse.Model) bool { return slices.ContainsFunc(c.Models, m.MatchedBy) }
+// allows reports whether the Pods of a namespace may name the source of m. In the built-in registry, they may name the
+// images of their own namespace and no others, whatever the patterns say.
+func (c *Config) allows(namespace string, m modeluse.Model) bool {
+	if isBuiltIn(m) {
+		return builtin.InNamespace(strings.TrimPrefix(m.Name, builtin.Host+"/"), namespace)
+	}
+	return slices.ContainsFunc(c.Models, m.MatchedBy)
+}
+
+func isBuiltIn(m modeluse.Model) bool {
+	return m.Kind == modeluse.Image && strings.HasPrefix(m.Name, builtin.Host+"/")
+}
 
 func triesRole(m modeluse.Model) bool {
 	host, _, _ := strings.Cut(m.Name, "/")

@@ -112,7 +112,7 @@ func apply(a modeluse.Advice, models []modeluse.Model, i int) []modeluse.Model {
 // remedy returns the end of a message. An Event has no room for a long annotation.
 func (p *planner) remedy(advice string, a modeluse.Advice, models []modeluse.Model) (text string) {
 	const longest = conditions.MaxMessageBytes * 3 / 4
-	if i := slices.IndexFunc(models, func(m modeluse.Model) bool { return !p.allows(m) }); i >= 0 {
+	if i := slices.IndexFunc(models, func(m modeluse.Model) bool { return !p.allows(p.in.name, m) }); i >= 0 {
 		// Users copy the end of the message, so the note comes here.
 		text = tenant.WithWhoActs(". Shoal's chart value byName.models has to allow " + models[i].Address())
 		text = strings.TrimSuffix(text, ".)") + ")" // the next sentence brings the full stop
