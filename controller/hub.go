@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -68,6 +69,13 @@ func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeserver
 	models.Namespace, models.Fleet, models.UndoTime = cfg.Namespace, cfg.ByName.Registry, cfg.ByName.UndoTime
 	models.Region, models.Drafts = cfg.Hub.Region, draftsOf(cfg, drafts)
 	models.Endpoints = append([]string{cfg.ByName.HuggingFace, cfg.ByName.ModelScope}, cfg.ByName.Endpoints...)
+	read := prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "shoal_source_read_bytes_total", Help: "Bytes that packings and drafts have read from model hubs, buckets and images.",
+	})
+	if err := cfg.Registerer.Register(read); err != nil {
+		return err
+	}
+	models.CountRead = func(n int) { read.Add(float64(n)) }
 	if cfg.Member != nil {
 		models.HasWaitingPod = func(ctx context.Context, md *v1alpha1.ModelDistribution) bool {
 			return member.HasWaitingPod(ctx, mgr.GetClient(), md)

@@ -14,6 +14,8 @@ type metrics struct {
 	fill.Metrics
 	manifestRequests *prometheus.CounterVec // by result
 	sharedRequests   *prometheus.CounterVec // by result
+	sharedRead       prometheus.Counter
+	sharedSent       prometheus.Counter
 	staleTags        prometheus.Counter
 	pinned           prometheus.Gauge
 	diskFailing      prometheus.Gauge
@@ -40,6 +42,8 @@ func newMetrics() *metrics {
 		},
 		manifestRequests: counters("upstream_manifest_requests_total", "Requests for manifests to upstream registries, by result (ok, refused, down)."),
 		sharedRequests:   counters("shared_endpoint_requests_total", "Requests to the shared endpoint, by result (answered, outage, forwarded, refused, damaged)."),
+		sharedRead:       prometheus.NewCounter(prometheus.CounterOpts{Name: "shoal_source_read_bytes_total", Help: "Bytes that the shared endpoint has read from model hubs."}),
+		sharedSent:       counter("shared_endpoint_sent_bytes_total", "Bytes of files in the complete answers of the shared endpoint."),
 		staleTags:        counter("stale_tags_total", "Tags that were answered with the last known digest because upstream was down."),
 		pinned:           prometheus.NewGauge(prometheus.GaugeOpts{Name: name("pinned_blobs"), Help: "Blobs that desired models need, on disk or not yet."}),
 		diskFailing:      prometheus.NewGauge(prometheus.GaugeOpts{Name: name("disk_failing"), Help: "1 while the mirror stores nothing because of errors of its disk, else 0."}),
@@ -49,7 +53,7 @@ func newMetrics() *metrics {
 func (m *metrics) register(r prometheus.Registerer) error {
 	for _, c := range append(m.aliases(),
 		m.UpstreamBytes, m.manifestRequests, m.SentBytes, m.Requests, m.Fills, m.FillsEnded, m.Filling, m.staleTags, m.pinned,
-		m.PassedBytes, m.EvictedBytes, m.diskFailing, m.sharedRequests, m.spared(),
+		m.PassedBytes, m.EvictedBytes, m.diskFailing, m.sharedRequests, m.sharedRead, m.sharedSent, m.spared(),
 	) {
 		if err := r.Register(c); err != nil {
 			return err

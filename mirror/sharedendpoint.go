@@ -36,7 +36,7 @@ func (m *Mirror) openSharedEndpoint() (err error) {
 	m.shared, err = sharedendpoint.New(sharedendpoint.Config{
 		Settings: *m.cfg.SharedEndpoint, Blobs: m.blobs, Upstreams: m.upstreams, Runner: m.runner, FindInImage: m.findInImage,
 		Notes:    manifests.NewNotes(filepath.Join(m.cfg.Dir, "shared"), m.cfg.notesQuota(), m.manifestWriter, m.log),
-		Requests: m.metrics.sharedRequests, Logger: m.log,
+		Requests: m.metrics.sharedRequests, ReadBytes: m.metrics.sharedRead, SentBytes: m.metrics.sharedSent, Logger: m.log,
 	})
 	return err
 }

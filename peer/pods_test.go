@@ -225,6 +225,9 @@ func TestVolumesAreCounted(t *testing.T) {
 		t.Errorf("the metrics are %v", values)
 	}
 	n.mount(csi.Volume{Target: "/pods/2", Model: "v1"})
+	if got, size := gather(t, metrics)["shoal_peer_mounted_bytes_total"], status.Models[0].Total; got != float64(2*size) || size == 0 {
+		t.Errorf("two Pods have mounted %v bytes of a model with %d", got, size)
+	}
 	if wait := n.longestWait(); wait != 0 {
 		t.Errorf("nobody waits, but the longest wait is %s", wait)
 	}

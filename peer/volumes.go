@@ -266,6 +266,9 @@ func (p *Peer) pinVolume(v *volume, t *task) (string, error) {
 	p.mu.Lock()
 	v.manifest = tree
 	p.mu.Unlock()
+	if img := t.currentImage(); before == "" && img != nil {
+		p.metrics.Mounted.Add(float64(img.Size()))
+	}
 	if before == "" && v.partOf == "" {
 		p.metrics.Waits.Observe(time.Since(v.requested).Seconds())
 		p.notifyTaskChanged() // adapters may wait for their base model

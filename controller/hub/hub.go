@@ -39,6 +39,8 @@ import (
 type Config struct {
 	// OpenSource opens the sources of models. Required.
 	OpenSource sources.OpenFunc
+	// CountRead is told of the bytes that this process and its Jobs read from sources. It may be nil.
+	CountRead func(n int)
 	// StateDir stores what a packing or copy of this process needs to continue after a restart. Required.
 	StateDir string
 	// Namespace gets ConfigMaps with the content of StateDir, for the hub's next Pod. "": there are none.
@@ -186,6 +188,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	h.states = packing.StateKeeper{Client: h.client, APIServer: h.apiServer, Namespace: cfg.Namespace, Dir: cfg.StateDir}
 	readSecret := withSecretAdvice(registries.SecretsOf(h.secrets))
 	h.packer = &packing.Packer{Registries: registries.NewClient(readSecret, cfg.Reach), OpenSource: cfg.OpenSource, Log: cfg.Log}
+	h.packer.CountRead = cfg.CountRead
 	h.packer.LimitUploads(cfg.Uploads)
 	if cfg.Namespace != "" {
 		h.packer.Catalog = &lending.Catalog{Client: h.client, APIServer: h.apiServer, Namespace: cfg.Namespace, Endpoints: cfg.Endpoints}
@@ -204,7 +207,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 	}
 	if cfg.Jobs != nil {
 		jobs := *cfg.Jobs
-		jobs.Uploads = cfg.Uploads
+		jobs.Uploads, jobs.CountRead = cfg.Uploads, cfg.CountRead
 		var err error
 		if h.jobs, err = packing.NewJobs(jobs, h.packer.Registries, h.client, mgr.GetAPIReader(), cfg.Reach); err != nil {
 			return err

@@ -92,6 +92,13 @@ func (c *hubClient) setProgress(p Progress) {
 	}
 }
 
+// countRead is Packer.CountRead.
+func (c *hubClient) countRead(n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.report.ReadBytes += int64(n)
+}
+
 // setResult sets the result for the last report. If the Pod was asked to terminate, the packing has not failed: another Pod
 // continues it.
 func (c *hubClient) setResult(result Result, err error, terminated bool) {

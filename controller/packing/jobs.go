@@ -60,6 +60,7 @@ func (j *Jobs) Pack(ctx context.Context, md *v1alpha1.ModelDistribution, to int,
 	if task.builtInGrant().Repository != "" {
 		task.BuiltIn = j.cfg.BuiltIn
 	}
+	var counted int64
 	for first := true; ; first = false {
 		authority, err := j.cfg.Authority()
 		if err != nil {
@@ -76,6 +77,10 @@ func (j *Jobs) Pack(ctx context.Context, md *v1alpha1.ModelDistribution, to int,
 			}
 			continue
 		}
+		if !first { // an earlier call, perhaps of another controller, has counted what a running Job had read
+			j.countRead(counted, reported.ReadBytes)
+		}
+		counted = reported.ReadBytes
 		result, ended, err := jobOutcome(job, reported)
 		if reported != (jobReport{}) {
 			report(reported.progress())
@@ -88,6 +93,16 @@ func (j *Jobs) Pack(ctx context.Context, md *v1alpha1.ModelDistribution, to int,
 		if err := retry.Sleep(ctx, pollInterval); err != nil {
 			return Result{}, err
 		}
+	}
+}
+
+// countRead counts the bytes between two reports. A Pod that replaces another one begins at 0.
+func (j *Jobs) countRead(before, now int64) {
+	if now < before {
+		before = 0
+	}
+	if j.cfg.CountRead != nil {
+		j.cfg.CountRead(int(now - before))
 	}
 }
 

@@ -90,6 +90,8 @@ type JobConfig struct {
 	BuiltIn string
 	// Uploads holds for each Job. Running Jobs keep what they have begun with.
 	Uploads publish.UploadConfig
+	// CountRead is that of Packer, for what the Jobs report. It may be nil.
+	CountRead func(n int)
 }
 
 // jobTask tells a Pod what to pack. It contains no secrets: they are mounted.

@@ -27,6 +27,8 @@ type Packer struct {
 	Uploads *publish.Uploads
 	// Catalog lets namespaces share models. It may be nil.
 	Catalog *lending.Catalog
+	// CountRead is told of the bytes that model hubs, buckets and source images send. It may be nil.
+	CountRead func(n int)
 
 	comparisons comparisons
 }
@@ -204,6 +206,7 @@ func (p *Packer) packImage(ctx context.Context, t Task, target *registry.Reposit
 		return Result{}, &sources.Error{Err: err}
 	}
 	defer repo.Close()
+	repo.CountRead = p.CountRead
 	desc, err := repo.Resolve(ctx, tagOrDigest)
 	if err != nil {
 		return Result{}, &sources.Error{Err: err}

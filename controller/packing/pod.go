@@ -63,7 +63,7 @@ func RunPod(ctx context.Context, cfg PodConfig) error {
 	}
 	p := &Packer{
 		Registries: registries.NewClient(mountedSecrets(cfg.Secrets), task.Reach), OpenSource: cfg.Sources(task.Reach),
-		Log: cfg.Log, Uploads: publish.NewUploads(task.Uploads),
+		Log: cfg.Log, Uploads: publish.NewUploads(task.Uploads), CountRead: hub.countRead,
 	}
 	defer p.Registries.Close()
 	p.Registries.Roles, p.Registries.BuiltIn = task.Roles, builtInClient(task, cfg.Token)

@@ -20,6 +20,7 @@ type jobReport struct {
 	DoneBytes   int64  `json:"doneBytes"`
 	ReusedBytes int64  `json:"reusedBytes"`
 	TotalBytes  int64  `json:"totalBytes"`
+	ReadBytes   int64  `json:"readBytes,omitempty"` // what this Pod has read from the source
 	Warnings    string `json:"warnings,omitempty"`
 	Layers      string `json:"layers,omitempty"` // see Progress
 	Table       string `json:"table,omitempty"`  // the same
@@ -56,7 +57,7 @@ func parseReport(raw string) (r jobReport, err error) {
 
 // validate returns an error for values that no packing reports. Pods are not trusted: a valid report has a limited length.
 func (r jobReport) validate() error {
-	if r.DoneBytes < 0 || r.ReusedBytes < 0 || r.TotalBytes < 0 || r.ImageBytes < 0 {
+	if r.DoneBytes < 0 || r.ReusedBytes < 0 || r.TotalBytes < 0 || r.ReadBytes < 0 || r.ImageBytes < 0 {
 		return errors.New("the report of the packing has a negative number of bytes")
 	}
 	if !r.Flow.IsValid() {

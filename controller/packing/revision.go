@@ -61,7 +61,9 @@ func (p *Packer) list(ctx context.Context, t Task) (l listing, err error) {
 }
 
 func (p *Packer) openSource(ctx context.Context, t Task) (publish.Source, error) {
-	ctx = sourcescope.With(ctx, sourcescope.Scope{Namespace: t.Namespace, Roles: p.Registries.Roles, Rules: t.Rules})
+	ctx = sourcescope.With(ctx, sourcescope.Scope{
+		Namespace: t.Namespace, Roles: p.Registries.Roles, Rules: t.Rules, CountRead: p.CountRead,
+	})
 	return p.OpenSource(ctx, t.Source, p.Registries.RefreshingSecret(t.Namespace, sources.SecretName(t.Source)))
 }
 

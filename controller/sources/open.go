@@ -70,8 +70,8 @@ func openModelHub(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSecre
 		Model: string(at.Model), Revision: string(at.Revision), Endpoint: string(at.Endpoint), Token: token,
 		Files: chosenFiles(ctx, s), FromSpec: true,
 		// Few tries are enough, because the hub repeats the whole packing later. A model hub that limits the rate of
-		// requests can ask for a pause of up to Max, or until its window ends.
-		Options: remote.Options{Retry: retry.Policy{Tries: 5, Base: 500 * time.Millisecond, Max: time.Minute}},
+		// requests can ask for a pause of up to a minute, or until its window ends.
+		Options: remoteOptions(ctx, time.Minute),
 	})
 	if err != nil {
 		return nil, err // not hub, which would be a nil pointer in a non-nil interface
@@ -143,7 +143,14 @@ func openAzure(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSecret) 
 func bucketConfig(ctx context.Context, s *v1alpha1.ModelSource, name v1alpha1.Bucket, path v1alpha1.Path) bucket.Config {
 	return bucket.Config{
 		Bucket: string(name), Path: string(path), Files: chosenFiles(ctx, s),
-		Options: remote.Options{Retry: retry.Policy{Tries: 5, Base: 500 * time.Millisecond, Max: 5 * time.Second}},
+		Options: remoteOptions(ctx, 5*time.Second),
+	}
+}
+
+func remoteOptions(ctx context.Context, longestPause time.Duration) remote.Options {
+	return remote.Options{
+		Retry:     retry.Policy{Tries: 5, Base: 500 * time.Millisecond, Max: longestPause},
+		CountRead: sourcescope.From(ctx).CountRead,
 	}
 }
 

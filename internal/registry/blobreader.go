@@ -109,12 +109,15 @@ func (b *blobReader) skipToStart(resp *http.Response) error {
 type limitedBody struct{ reader *blobReader }
 
 // Read implements io.Reader.
-func (b limitedBody) Read(p []byte) (int, error) {
+func (b limitedBody) Read(p []byte) (n int, err error) {
+	if count := b.reader.repo.CountRead; count != nil {
+		defer func() { count(n) }()
+	}
 	limiter := b.reader.repo.limiter
 	if limiter == nil {
 		return b.reader.body.Read(p)
 	}
-	n, err := b.reader.body.Read(p[:min(len(p), limiter.Burst())])
+	n, err = b.reader.body.Read(p[:min(len(p), limiter.Burst())])
 	// WaitN would fail at once if the wait ends after the context's deadline. The reader would then go on without a limit.
 	turn := limiter.ReserveN(time.Now(), n)
 	if ended := retry.Sleep(b.reader.ctx, turn.Delay()); ended != nil {

@@ -90,6 +90,9 @@ func (c Config) isOfShoal() bool { return c.Direct || c.Dial != nil || c.Namespa
 // Repository is one repository of a registry. It implements oras.Target. Its errors are of type *Error.
 type Repository struct {
 	*remote.Repository
+	// CountRead is told of the bytes that OpenRange reads, by several goroutines. Set it before the first use, or never.
+	CountRead func(n int)
+
 	retry     Retry
 	retrying  func(Retrying) // may be nil
 	help      Help

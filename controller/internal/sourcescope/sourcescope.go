@@ -15,6 +15,8 @@ type Scope struct {
 	Namespace string
 	Roles     cloud.Policy
 	Rules     model.Rules
+	// CountRead is that of remote.Options.
+	CountRead func(n int)
 }
 
 type key struct{}

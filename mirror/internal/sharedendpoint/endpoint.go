@@ -52,7 +52,9 @@ type Config struct {
 	FindInImage func(ctx context.Context, repository string, sum digest.Digest, size int64) modelhub.OpenRange
 	// Requests counts requests by their result.
 	Requests *prometheus.CounterVec
-	Logger   *slog.Logger
+	// ReadBytes counts the bytes of files that the sources send, and SentBytes those that clients get.
+	ReadBytes, SentBytes prometheus.Counter
+	Logger               *slog.Logger
 }
 
 // Endpoint is the handler of all requests.
@@ -103,7 +105,8 @@ func New(cfg Config) (*Endpoint, error) {
 
 func (e *Endpoint) addSource(hub hubcache.Hub, address, branch string) (err error) {
 	s := &source{hub: hub, address: hub.Endpoint(address), branch: branch, link: e.cfg.Upstreams.NewLink()}
-	if s.server, err = modelhub.NewServer(hub, s.address, remote.Options{Retry: e.cfg.Retry, Log: e.cfg.Logger}); err != nil {
+	options := remote.Options{Retry: e.cfg.Retry, Log: e.cfg.Logger, CountRead: func(n int) { e.cfg.ReadBytes.Add(float64(n)) }}
+	if s.server, err = modelhub.NewServer(hub, s.address, options); err != nil {
 		return err
 	}
 	s.forward, err = hubapi.NewForwarder(hubapi.ForwarderConfig{

@@ -79,6 +79,7 @@ func (e *Endpoint) send(w http.ResponseWriter, d *download, file *fill.File) err
 		e.cfg.Logger.DebugContext(d.Context(), "file was sent in part only", slog.String("model", d.Name), slog.Any("error", err))
 		panic(http.ErrAbortHandler) // breaks the connection, so that the client notices
 	}
+	e.cfg.SentBytes.Add(float64(n))
 	return nil
 }
 

@@ -38,6 +38,7 @@ func (o *Options) Open(ctx context.Context, f File, offset int64) io.ReadCloser 
 			defer body.Close()
 			n, err := readahead.ReadFull(Watch(body, alive), buf[got:], arrived)
 			got += n
+			o.countRead(n)
 			return err
 		})
 	}

@@ -42,6 +42,8 @@ type Options struct {
 	// Stall is how long a server may send nothing before the request is repeated. 0 means 30 s.
 	// A connection that is slow for a third of this time is replaced.
 	Stall time.Duration
+	// CountRead is told of the bytes of files that arrive, by several goroutines. It may be nil.
+	CountRead func(n int)
 	// Log may be nil.
 	Log *slog.Logger
 
@@ -69,6 +71,12 @@ func (o *Options) SetDefaults() {
 	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
+	}
+}
+
+func (o *Options) countRead(n int) {
+	if o.CountRead != nil {
+		o.CountRead(n)
 	}
 }
 

@@ -64,6 +64,7 @@ func (s *stream) readOnce(p []byte) (int, error) {
 	s.watch.Wait()
 	n, err := io.ReadAtLeast(s.body, p[:min(int64(len(p)), s.end-s.offset)], 1)
 	s.watch.Pause()
+	s.options.countRead(n)
 	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}

@@ -29,6 +29,8 @@ type Collector struct {
 	// Waits gets the seconds that each volume has waited. Refusals counts the calls that were refused.
 	Waits    prometheus.Histogram
 	Refusals prometheus.Counter
+	// Mounted gets a model's size whenever a volume first gets its files.
+	Mounted prometheus.Counter
 
 	transfers *transfer.Manager
 	sample    func() Sample
@@ -67,6 +69,9 @@ func New(transfers *transfer.Manager, sample func() Sample) *Collector {
 		Refusals: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "shoal_peer_volume_refusals_total", Help: "Calls for volumes that failed because a person has to correct something.",
 		}),
+		Mounted: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "shoal_peer_mounted_bytes_total", Help: "Sizes of the models that Pods have mounted, once for each Pod.",
+		}),
 	}
 }
 
@@ -85,6 +90,7 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	}
 	c.Waits.Describe(ch)
 	c.Refusals.Describe(ch)
+	c.Mounted.Describe(ch)
 }
 
 // Collect implements prometheus.Collector.
@@ -124,4 +130,5 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(c.unsynced, float64(now.Unsynced))
 	c.Waits.Collect(ch)
 	c.Refusals.Collect(ch)
+	c.Mounted.Collect(ch)
 }
