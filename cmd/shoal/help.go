@@ -34,7 +34,7 @@ func groupCommands(root *cobra.Command) {
 		commands []string
 	}{
 		{"Get Started:", []string{"demo", "distribute", "doctor"}},
-		{"Deliver Models to Clusters:", []string{"apply", "cache", "delete-image", "migrate", "pin", "plan", "refresh"}},
+		{"Deliver Models to Clusters:", []string{"apply", "cache", "delete-image", "keep", "migrate", "pin", "plan", "refresh"}},
 		{"See What Happens:", []string{"dashboard", "explain", "status"}},
 		{"Work with Model Images:", []string{"copy", "inspect", "pull", "push", "sign", "verify"}},
 		{"Manage an Installation:", []string{"cluster", "uninstall"}},

@@ -9,6 +9,7 @@
 //	distribute.go    from a model hub, a bucket or a folder to a claim
 //	distribution.go  apply, plan, status and explain: ModelDistributions
 //	refresh.go       moves a model that Pods name to a new commit
+//	keep.go          keeps such a model for good
 //	pin.go           prints a ModelDistribution that names the packed commit
 //	sign.go          runs cosign on the image of a model
 //	cache.go         saves and restores compile caches
@@ -78,7 +79,7 @@ func root() *cobra.Command {
 	cmd.SetVersionTemplate(release.This().String() + "\n")
 	cmd.AddCommand(images.Commands(builtInFlags)...)
 	cmd.AddCommand(distributeCommand(), refreshCommand(), pinCommand(), signCommand(), cacheCommand(), migrateCommand())
-	cmd.AddCommand(deleteImageCommand())
+	cmd.AddCommand(deleteImageCommand(), keepCommand())
 	cmd.AddCommand(dashboardCommand(), doctorCommand())
 	cmd.AddCommand(certsCommand(), desiredCommand(), planCommand(), applyCommand(), statusCommand(), explainCommand(), clusterCommand(), uninstallCommand(), versionCommand())
 	cmd.AddCommand(linuxCommands()...)

@@ -3,7 +3,7 @@
 //
 // Admission gives a Pod a claim that may not exist yet (admit.go). A loop creates an ordinary ModelDistribution for that
 // claim, within the operator's limits (plan.go), and frees it when it has been unused for some time (idle.go). It
-// changes no other ModelDistribution, and keeps all of its state in these objects.
+// leaves a person's ModelDistributions alone, and keeps all of its state in these objects.
 // Pods that have missed their admission can be evicted (evict.go).
 package byname
 

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/opencontainers/go-digest"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -17,16 +16,8 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
-// ownLabel marks the ModelDistributions that Pods have asked for. See ownMark.
-const ownLabel = "shoal.dev/for-pods"
-
-// ownMark returns the value of ownLabel. It does not fit a person's copy with another name or namespace.
-func ownMark(namespace, name string) string {
-	return digest.FromString(namespace + "/" + name).Encoded()[:16]
-}
-
 func isOwn(md *v1alpha1.ModelDistribution) bool {
-	return md.Labels[ownLabel] == ownMark(md.Namespace, md.Name) && md.DeletionTimestamp.IsZero()
+	return modeluse.IsManaged(md) && md.DeletionTimestamp.IsZero()
 }
 
 // namespace is what exists in a namespace.
@@ -90,9 +81,11 @@ func plan(cfg *Config, in namespace, now time.Time) actions {
 		md := in.models[i].DeepCopy()
 		if p.models[md.Name] = md; isOwn(md) {
 			p.age(md, used[md.Name])
-			p.followRegistry(md)
 		} else {
 			release(md)
+		}
+		if modeluse.IsGenerated(md) && md.DeletionTimestamp.IsZero() { // a kept model is in the same registry
+			p.followRegistry(md)
 		}
 	}
 	p.forgetOldest()
@@ -221,8 +214,11 @@ func (p *planner) add(r *request) note {
 	}
 	name := r.ClaimName()
 	md := &v1alpha1.ModelDistribution{
-		ObjectMeta: metav1.ObjectMeta{Namespace: p.in.name, Name: name, Labels: map[string]string{ownLabel: ownMark(p.in.name, name)}},
-		Spec:       p.specOf(r.Model),
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: p.in.name, Name: name,
+			Labels: map[string]string{modeluse.ManagedLabel: modeluse.ManagedMark(p.in.name, name)},
+		},
+		Spec: p.specOf(r.Model),
 	}
 	md.Spec.MaxBytes, md.Spec.Targets.Registries = new(int64), p.registriesOf(p.in.name)
 	refusal, ok := p.count(r, md)

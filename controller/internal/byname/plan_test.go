@@ -131,7 +131,7 @@ func TestIdleTime(t *testing.T) {
 	n := newTeam(t)
 	n.admit("hf://o/a", "hf://o/kept", "hf://o/copied")
 	n.settle(0, 3)
-	n.models[1].Labels, n.models[2].Labels[ownLabel] = nil, ownMark("other", n.models[2].Name)
+	n.models[1].Labels, n.models[2].Labels[modeluse.ManagedLabel] = nil, modeluse.ManagedMark("other", n.models[2].Name)
 	n.pods = nil
 	n.settle(0, 3)
 	if next := plan(&n.cfg, n.namespace, n.now).next; !next.Equal(n.now.Add(time.Hour)) {

@@ -151,6 +151,20 @@ func IsGenerated(md *v1alpha1.ModelDistribution) bool {
 	return ok && IsClaimName(md.Name) && md.Name == "use-"+string(md.Spec.ModelName)+"-"+id
 }
 
+// ManagedLabel marks the ModelDistributions that Shoal limits, and frees when no Pod uses them. Its value is a
+// ManagedMark. shoal keep removes it.
+const ManagedLabel = "shoal.dev/for-pods"
+
+// ManagedMark returns the value of ManagedLabel. It does not fit a person's copy with another name or namespace.
+func ManagedMark(namespace, name string) string {
+	return fmt.Sprintf("%.8x", sha256.Sum256([]byte(namespace+"/"+name)))
+}
+
+// IsManaged reports whether md has its ManagedLabel.
+func IsManaged(md *v1alpha1.ModelDistribution) bool {
+	return md.Labels[ManagedLabel] == ManagedMark(md.Namespace, md.Name)
+}
+
 // Spec returns the ModelDistribution that brings m to a cluster through the built-in registry. mirror is the endpoint
 // if m names none. It may be "".
 func (m Model) Spec(cluster, mirror string) v1alpha1.ModelDistributionSpec {

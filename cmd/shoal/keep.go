@@ -1,0 +1,43 @@
+package main
+
+import (
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
+)
+
+const keepHelp = `Keep a model that Pods name in the annotation shoal.dev/use for good. Shoal then never frees its image and its claim, and
+it counts against no limit of its namespace. Nodes still remove their copies when they need room.
+
+MODEL is written as in the annotation, or is the name of a ModelDistribution.
+
+The command brings back a model that is idle or waits for the limits, and waits until it is Ready. You need the rights to
+list, watch and patch ModelDistributions.`
+
+func keepCommand() *cobra.Command {
+	var kube kubeFlags
+	var undo bool
+	cmd := &cobra.Command{
+		Use:     "keep MODEL",
+		Short:   "Keep a model that Pods name, also when no Pod uses it",
+		Long:    keepHelp,
+		Example: "  shoal keep hf://Qwen/Qwen3-8B -n team-a",
+		Args:    usage.AtLeast("MODEL"),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			client, err := kube.distributions(cmd.ErrOrStderr())
+			if err != nil {
+				return err
+			}
+			model := strings.Join(args, " ")
+			if undo {
+				return client.UndoKeep(cmd.Context(), model, cmd.OutOrStdout())
+			}
+			return client.KeepForGood(cmd.Context(), model, cmd.OutOrStdout(), cmd.ErrOrStderr())
+		},
+	}
+	kube.register(cmd)
+	cmd.Flags().BoolVar(&undo, "undo", false, "let Shoal limit and free the model again")
+	return cmd
+}
