@@ -349,7 +349,9 @@ func (h *reconciler) startClusterWork(md *v1alpha1.ModelDistribution, o observed
 		return slices.Contains(todo.removeReplicas, cluster)
 	})
 	h.logins.cancelUnwanted(md.UID, func(cluster string) bool {
-		return slices.ContainsFunc(todo.writeLogins, isFor(cluster)) || slices.ContainsFunc(todo.announce, isFor(cluster))
+		// Between two tries of a packing, nothing is announced. A failure still has to withdraw what the first has said.
+		awaitsImage := func(c observedCluster) bool { return c.name == cluster && c.chosen && !c.hasReplica }
+		return slices.ContainsFunc(todo.writeLogins, isFor(cluster)) || slices.ContainsFunc(o.clusters, awaitsImage)
 	})
 	for _, task := range todo.announce {
 		h.startAnnouncing(md, o, task, todo.pack)

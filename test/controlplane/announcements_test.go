@@ -122,3 +122,27 @@ func TestEndOfPackingCutsNoRequest(t *testing.T) {
 		t.Errorf("%d uploads of four shards have begun, and have read %d bytes of %d", begun.Load(), read, 4*shard)
 	}
 }
+
+// TestFailureEndsAnnouncement: the packing begins again after its announcement, and fails before it has anything to
+// announce. The cluster must not keep its nodes for the model until the announcement expires.
+func TestFailureEndsAnnouncement(t *testing.T) {
+	r := newRegion(t)
+	r.put(folder, modelFiles(1, 17<<20))
+	r.failOSS(func(req *http.Request) osstest.Fault {
+		var off, end int64
+		if req.Method == http.MethodGet && strings.Contains(req.URL.Path, "model-3") && rangeOf(req, &off, &end) && end > 12<<20 {
+			return osstest.Fault{Fault: faults.Fault{Wait: t.Context().Done()}}
+		}
+		return osstest.Fault{}
+	})
+	r.server.create(t, theSample(t, "one", func(md *v1alpha1.ModelDistribution) {
+		md.Spec.Targets.Registries = md.Spec.Targets.Registries[:1]
+	}))
+	announcements := func() string {
+		return r.server.get(t, "secrets", "-n", shoalNS, "-l", clusters.HubLabel, "-o", "name")
+	}
+	await(t, func() string { return lacks(announcements(), clusters.LoginPrefix) })
+	r.server.kubectl(t, "patch", "mdist", "one", "--type=merge", "--patch", `{"spec":{"modelSource":{"oss":{"secret":"missing"}}}}`)
+	r.server.until(t, "one", "Failed", func(md *v1alpha1.ModelDistribution) bool { return md.Status.Phase == v1alpha1.PhaseFailed })
+	await(t, func() string { return announcements() })
+}
