@@ -3,6 +3,7 @@ package test
 import (
 	"bytes"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -88,6 +89,24 @@ func (f *farm) expectRest(has []byte) {
 	if !bytes.Equal(append(has, rest...), f.weights) {
 		f.t.Errorf("after %d bytes, the client has got %d, which are not the file: %v", len(has), len(rest), err)
 	}
+}
+
+func TestSharedEndpointCountsWhatItSaves(t *testing.T) {
+	t.Parallel()
+	const size = 2 << 20
+	f := newFarm(t, size)
+	f.start("--admin", "127.0.0.1:0")
+	for range 3 {
+		f.expectRest(nil)
+	}
+	wait.Until(t, func() error { // a client has its last byte before the answer is counted
+		read, errRead := f.mirror.Metric(t.Context(), "shoal_source_read_bytes_total")
+		sent, errSent := f.mirror.Metric(t.Context(), "shoal_mirror_shared_endpoint_sent_bytes_total")
+		if read != size || sent != 3*size {
+			return fmt.Errorf("read %d and sent %d bytes of a file with %d: %w", read, sent, size, errors.Join(errRead, errSent))
+		}
+		return nil
+	})
 }
 
 func TestSharedEndpointIsKilled(t *testing.T) {

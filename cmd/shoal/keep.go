@@ -11,10 +11,11 @@ import (
 const keepHelp = `Keep a model that Pods name in the annotation shoal.dev/use for good. Shoal then never frees its image and its claim, and
 it counts against no limit of its namespace. Nodes still remove their copies when they need room.
 
-MODEL is written as in the annotation, or is the name of a ModelDistribution.
+MODEL is written as in the annotation, or is the name of a ModelDistribution. Without a revision and options, it stands for
+all revisions that Pods have named.
 
 The command brings back a model that is idle or waits for the limits, and waits until it is Ready. You need the rights to
-list, watch and patch ModelDistributions.`
+get, list, watch and patch ModelDistributions.`
 
 func keepCommand() *cobra.Command {
 	var kube kubeFlags

@@ -27,6 +27,8 @@ import (
 type uplink struct {
 	flag string // of the kubeconfig that uses it
 	sent atomic.Int64
+	// isReversed makes new connections count and stop the bytes that the laptop receives instead.
+	isReversed atomic.Bool
 
 	mu   sync.Mutex
 	at   int64
@@ -51,8 +53,12 @@ func (i *installation) newUplink(t *testing.T) *uplink {
 				from.Close()
 				continue
 			}
-			go func() { _, _ = io.Copy(from, to); from.Close() }()
-			go func() { _, _ = io.Copy(to, io.TeeReader(from, link)); to.Close() }()
+			var up, down io.Writer = link, io.Discard
+			if link.isReversed.Load() {
+				up, down = down, up
+			}
+			go func() { _, _ = io.Copy(from, io.TeeReader(to, down)); from.Close() }()
+			go func() { _, _ = io.Copy(to, io.TeeReader(from, up)); to.Close() }()
 		}
 	}()
 	return link

@@ -258,6 +258,7 @@ func TestRegistryChanges(t *testing.T) {
 		if got != want {
 			t.Errorf("the models name %q, want %q", got, want)
 		}
+		n.models[1].Labels = nil // a kept model follows, too
 	}
 }
 

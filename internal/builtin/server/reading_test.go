@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
+	"github.com/shoal-project/shoal/internal/registry"
 	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
@@ -25,9 +26,11 @@ func TestReadingLoginGetsItsImageWithSignatures(t *testing.T) {
 	must(t, err)
 	_, err = publish.Copy(wait.Context(t), publish.CopyConfig{From: from, Tag: "v1", To: to, ToTag: "v1", StateDir: t.TempDir()})
 	must(t, err)
-	found, err := signature.Gather(wait.Context(t), to, image, nil)
-	if err != nil || len(found.Bundles) != 1 || len(found.Legacy) != 1 {
-		t.Errorf("the copy has %d and %d signatures: %v", len(found.Bundles), len(found.Legacy), err)
+	for name, repo := range map[string]*registry.Repository{"the image": from, "its copy": to} {
+		found, err := signature.Gather(wait.Context(t), repo, image, nil)
+		if err != nil || len(found.Bundles) != 1 || len(found.Legacy) != 1 {
+			t.Errorf("%s has %d and %d signatures: %v", name, len(found.Bundles), len(found.Legacy), err)
+		}
 	}
 }
 
