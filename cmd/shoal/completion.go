@@ -35,7 +35,7 @@ var valuesOfFlags = map[string]suggester{
 // firstArguments has the commands whose first argument is no file.
 var firstArguments = map[string]suggester{
 	"shoal status": models, "shoal pin": models, "shoal refresh": models, "shoal sign": models,
-	"shoal explain": models, "shoal cache save": pods, "shoal cluster remove": members,
+	"shoal explain": models, "shoal keep": models, "shoal cache save": pods, "shoal cluster remove": members,
 }
 
 // objectArguments has the commands that take KIND/NAME, each with a kind.

@@ -15,14 +15,16 @@ MODEL is written as in the annotation, or is the name of a ModelDistribution. Wi
 all revisions that Pods have named.
 
 The command brings back a model that is idle or waits for the limits, and waits until it is Ready. You need the rights to
-get, list, watch and patch ModelDistributions.`
+get, list, watch and patch ModelDistributions.
+
+A checkpoint of shoal distribute --keep gets the deletionPolicy Retain. That flag then neither counts nor deletes it.`
 
 func keepCommand() *cobra.Command {
 	var kube kubeFlags
 	var undo bool
 	cmd := &cobra.Command{
 		Use:     "keep MODEL",
-		Short:   "Keep a model that Pods name, also when no Pod uses it",
+		Short:   "Keep a model that Pods name, or a checkpoint, for good",
 		Long:    keepHelp,
 		Example: "  shoal keep hf://Qwen/Qwen3-8B -n team-a",
 		Args:    usage.AtLeast("MODEL"),

@@ -194,7 +194,7 @@ func (r *distribution) useExisting(ctx context.Context, existing *v1alpha1.Model
 			has.ModelName, has.ModelVersion, sourceText(&has.ModelSource))
 	}
 	fmt.Fprintf(r.Progress, "modeldistribution %s/%s exists, and keeps its spec: change that with kubectl edit\n", r.is.namespace, r.is.name)
-	if _, isCheckpoint := existing.CheckpointTime(); r.Keep > 0 && !isCheckpoint {
+	if r.Keep > 0 && !isCheckpoint(existing) {
 		fmt.Fprintln(r.Progress, "note: it is no checkpoint, so --keep neither counts nor deletes it")
 	}
 	added := metav1.ObjectMeta{Labels: r.Object.Labels}

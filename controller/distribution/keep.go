@@ -13,15 +13,20 @@ import (
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
-// KeepForGood exempts models that Pods have named from being freed and from the limits, and waits until they are Ready. what
-// is as for Find.
+const staysAnyway = "is from no annotation and no checkpoint, so it stays until you delete it"
+
+// KeepForGood exempts models that Pods have named from being freed and from the limits, and waits until they
+// are Ready. It exempts checkpoints from shoal distribute --keep. what is as for Find.
 func (c *Client) KeepForGood(ctx context.Context, what string, out, progress io.Writer) error {
 	return c.forEach(ctx, what, out, func(d *v1alpha1.ModelDistribution) (string, error) {
-		if !modeluse.IsGenerated(d) {
-			return "is from no annotation, so it stays until you delete it", nil
+		kept := "is kept for good. To go back, run: shoal keep --undo -n " + d.Namespace + " " + d.Name
+		switch {
+		case isCheckpoint(d):
+			return kept, c.setDeletionPolicy(ctx, d, v1alpha1.DeletionRetain)
+		case !modeluse.IsGenerated(d):
+			return staysAnyway, nil
 		}
-		return "is kept for good. To go back, run: shoal keep --undo -n " + d.Namespace + " " + d.Name,
-			c.keepAnnotated(ctx, d, &waitLines{out: progress})
+		return kept, c.keepAnnotated(ctx, d, &waitLines{out: progress})
 	})
 }
 
@@ -30,8 +35,10 @@ func (c *Client) UndoKeep(ctx context.Context, what string, out io.Writer) error
 	return c.forEach(ctx, what, out, func(d *v1alpha1.ModelDistribution) (string, error) {
 		const managed = "counts against the limits, and may be freed when no Pod uses it"
 		switch {
+		case isCheckpoint(d):
+			return "is deleted when --keep finds enough newer checkpoints", c.setDeletionPolicy(ctx, d, v1alpha1.DeletionDelete)
 		case !modeluse.IsGenerated(d):
-			return "is from no annotation, so it stays until you delete it", nil
+			return staysAnyway, nil
 		case modeluse.IsManaged(d):
 			return managed, nil
 		}
@@ -39,6 +46,10 @@ func (c *Client) UndoKeep(ctx context.Context, what string, out io.Writer) error
 		return managed, c.mergeInto(ctx, d, fmt.Sprintf(`{"metadata":{"labels":{%q:%q}},"spec":{"maxBytes":%d}}`,
 			modeluse.ManagedLabel, modeluse.ManagedMark(d.Namespace, d.Name), d.Status.Bytes))
 	})
+}
+
+func (c *Client) setDeletionPolicy(ctx context.Context, d *v1alpha1.ModelDistribution, policy v1alpha1.DeletionPolicy) error {
+	return c.mergeInto(ctx, d, fmt.Sprintf(`{"spec":{"deletionPolicy":%q}}`, policy))
 }
 
 // forEach calls change for each model that a user means, and prints its result. One failure does not stop the others.
@@ -99,7 +110,11 @@ func (c *Client) await(
 	})
 }
 
+// mergeInto patches d. It fails if that has come too late.
 func (c *Client) mergeInto(ctx context.Context, d *v1alpha1.ModelDistribution, patch string) error {
-	_, err := c.distributions.Namespace(d.Namespace).Patch(ctx, d.Name, types.MergePatchType, []byte(patch), metav1.PatchOptions{})
+	patched, err := c.distributions.Namespace(d.Namespace).Patch(ctx, d.Name, types.MergePatchType, []byte(patch), metav1.PatchOptions{})
+	if err == nil && patched.GetDeletionTimestamp() != nil {
+		return errors.New("it is being deleted")
+	}
 	return readable(err)
 }

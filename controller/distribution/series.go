@@ -18,6 +18,11 @@ import (
 // This file has shoal distribute --keep. A series is the versions of one model in one namespace that
 // have v1alpha1.CheckpointAnnotation. So no version is deleted that was distributed without the flag.
 
+func isCheckpoint(d *v1alpha1.ModelDistribution) bool {
+	_, ok := d.CheckpointTime()
+	return ok
+}
+
 // seriesOf returns the checkpoints of a model, the newest first.
 func seriesOf(model v1alpha1.ModelName, all []*v1alpha1.ModelDistribution) []*v1alpha1.ModelDistribution {
 	ages := map[*v1alpha1.ModelDistribution]volume.Age{}
@@ -42,8 +47,12 @@ func nextTime(series []*v1alpha1.ModelDistribution, now time.Time) time.Time {
 }
 
 // surplus returns the checkpoints that are older than the newest `keep` Ready ones. An upload that
-// was stopped thus displaces no checkpoint, and goes when its turn has come.
+// was stopped thus displaces no checkpoint, and goes when its turn has come. Those that are kept for
+// good do not count.
 func surplus(series []*v1alpha1.ModelDistribution, keep int) []*v1alpha1.ModelDistribution {
+	series = slices.DeleteFunc(series, func(d *v1alpha1.ModelDistribution) bool {
+		return d.Spec.DeletionPolicy != v1alpha1.DeletionDelete
+	})
 	for i, d := range series {
 		if d.Status.Phase == v1alpha1.PhaseReady {
 			keep--

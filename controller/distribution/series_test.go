@@ -16,6 +16,7 @@ func checkpoints(names string) (all []*v1alpha1.ModelDistribution) {
 	for i, name := range strings.Fields(names) {
 		d := &v1alpha1.ModelDistribution{}
 		d.Name, d.Spec.ModelName, d.Status.Phase = name, "run", v1alpha1.PhaseReady
+		d.Spec.DeletionPolicy = v1alpha1.DeletionDelete
 		d.Annotations = map[string]string{v1alpha1.CheckpointAnnotation: time.UnixMilli(int64(i)).Format(time.RFC3339Nano)}
 		all = append(all, d)
 	}
@@ -31,8 +32,9 @@ func TestSurplus(t *testing.T) {
 	}{
 		"all are Ready":            {0, func(*object) {}, "x y"},
 		"another model":            {0, func(d *object) { d.Spec.ModelName = "other" }, "x"},
-		"an old one is kept":       {0, func(d *object) { d.Annotations = nil }, "x"},
-		"a new one is kept":        {3, func(d *object) { d.Annotations = nil }, "y"},
+		"one without the flag":     {0, func(d *object) { d.Annotations = nil }, "x"},
+		"an old one is kept":       {0, func(d *object) { d.Spec.DeletionPolicy = v1alpha1.DeletionRetain }, "x"},
+		"a new one is kept":        {3, func(d *object) { d.Spec.DeletionPolicy = v1alpha1.DeletionRetain }, "y"},
 		"an unreadable time":       {0, func(d *object) { d.Annotations[v1alpha1.CheckpointAnnotation] = "yes" }, "x"},
 		"a new upload has stopped": {3, func(d *object) { d.Status.Phase = v1alpha1.PhasePending }, "y"},
 		"an old one has stopped":   {0, func(d *object) { d.Status.Phase = v1alpha1.PhasePending }, "x y"},

@@ -136,7 +136,7 @@ func TestCheckpointGuide(t *testing.T) {
 }
 
 // testWhatKeepSpares: --keep deletes nothing of another team or model, no version without the flag,
-// and none whose claim a Pod names. That also holds after a restart of the controller.
+// no kept one, and none whose claim a Pod names. That also holds after a restart of the controller.
 func (i *installation) testWhatKeepSpares() {
 	distribute := func(step string, flags ...string) string {
 		dir := newModel(step, 1<<10).folder(i.t, "checkpoint")
@@ -168,7 +168,10 @@ func (i *installation) testWhatKeepSpares() {
 	i.run("kubectl", "delete", "pod", "waiting")
 	awaitUnused("true")
 	i.expect(distribute("step-4", "--keep=1"), "rl-step-2 deleted", "rl-step-3 deleted")
-	i.awaitImages(append(spared, "default/rl:step-4")...)
+	i.expect(i.run("bin/shoal", "keep", "rl-step-4"), "kept for good")
+	distribute("step-5", "--keep=1")
+	i.expect(distribute("step-6", "--keep=1"), "rl-step-5 deleted")
+	i.awaitImages(append(spared, "default/rl:step-4", "default/rl:step-6")...)
 }
 
 // BenchmarkCheckpoint measures the time from the start of shoal distribute in a Pod until a Pod on
