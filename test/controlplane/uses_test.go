@@ -68,7 +68,7 @@ func newUsedRegion(t *testing.T) *usedRegion {
 
 // withOwnMounts lets a peer mount without root. Its mounts end with it, as after a reboot.
 func withOwnMounts(args ...string) *exec.Cmd {
-	cmd := exec.Command(args[0], args[1:]...) //nolint:noctx // ended by its region
+	cmd := exec.Command(args[0], args[1:]...) // its region ends it
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNS,
 		UidMappings: []syscall.SysProcIDMap{{HostID: os.Getuid(), Size: 1}},
