@@ -31,8 +31,8 @@ verifies every byte, and DIR appears only when it is complete. The files are rea
 If the command was stopped, run it again to continue. Until then, the finished part is in a folder whose name ends in .partial.
 If DIR already has the model, the command verifies the files and downloads nothing.
 
-An image in a cluster's built-in registry, such as an upload, is registry.shoal.internal/NAMESPACE/MODEL:VERSION. It comes
-through the API server, and needs the same rights as an upload.
+An image in a cluster's built-in registry, such as an upload, is registry.shoal.internal/NAMESPACE/MODEL:VERSION. It takes
+the same way as an upload, and needs the same rights.
 
 With --key or --signature-policy, the command checks the signature before it downloads, as "shoal verify" does. Files
 that model.sig covers are hashed before they appear. A rule with the mode warn only prints a warning.`,
