@@ -47,6 +47,18 @@ type progressReports struct {
 	mirrors int
 	// refused has the nodes beyond the limit, and when they last tried to report.
 	refused map[nodeID]time.Time
+	// mirrorNews is closed when a mirror's report changes. It is nil until somebody waits for that.
+	mirrorNews chan struct{}
+}
+
+// nextMirrorNews returns a channel that is closed when a mirror next reports a change.
+func (p *progressReports) nextMirrorNews() <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mirrorNews == nil {
+		p.mirrorNews = make(chan struct{})
+	}
+	return p.mirrorNews
 }
 
 // nodeID identifies a node in the region. Node names are unique only in their cluster.
@@ -129,6 +141,10 @@ func (p *progressReports) add(r *report, limit int) (isNew, ok bool) {
 	}
 	if r.follow(previous) {
 		p.changes.Add(1)
+		if wire.IsMirror(r.Node) && p.mirrorNews != nil {
+			close(p.mirrorNews)
+			p.mirrorNews = nil
+		}
 	}
 	p.rememberFaults(id, r)
 	if previous != nil && previous.Sender != r.Sender {

@@ -47,3 +47,21 @@ func TestProgress(t *testing.T) {
 	r.clock.advance(time.Minute)
 	expect()
 }
+
+func TestOnlyNewsOfMirrorsEndsTheWait(t *testing.T) {
+	p := progressReports{nodes: map[nodeID]*report{}, faults: map[nodeID]map[string]time.Time{}}
+	wakes := func(node, state string) bool {
+		news := p.nextMirrorNews()
+		p.add(&report{Progress: wire.Progress{Node: node, Models: []wire.ModelProgress{{Name: "m", State: state}}}}, 10)
+		select {
+		case <-news:
+			return true
+		default:
+			return false
+		}
+	}
+	first, same, other := wakes(wire.MirrorName, stateFailed), wakes(wire.MirrorName, stateFailed), wakes(wire.MirrorName, stateReady)
+	if ofNode := wakes("a", stateReady); !first || same || !other || ofNode {
+		t.Errorf("a mirror's first report: %t, the same: %t, another: %t, a node's: %t", first, same, other, ofNode)
+	}
+}

@@ -96,6 +96,7 @@ func (s *Server) getStatus(w http.ResponseWriter, r *http.Request, who caller) e
 	tick := time.NewTicker(statusInterval)
 	defer tick.Stop()
 	for last := false; ; {
+		news := s.progress.nextMirrorNews()
 		set := s.desired.renew(who.id.Cluster, s.cfg.Now())
 		if set == nil {
 			w.WriteHeader(http.StatusNoContent)
@@ -110,6 +111,7 @@ func (s *Server) getStatus(w http.ResponseWriter, r *http.Request, who caller) e
 		}
 		select {
 		case <-tick.C:
+		case <-news: // a new model is Ready only after a mirror's word
 		case <-end.C:
 			last = true
 		case <-s.stopped:
