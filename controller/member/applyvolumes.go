@@ -35,7 +35,19 @@ func (m *reconciler) applyVolumePlan(ctx context.Context, r *shoalv1alpha1.Model
 		patch := fmt.Sprintf(`{"metadata":{"resourceVersion":%q},"spec":{"claimRef":{"uid":%q,"resourceVersion":null}}}`, pv.ResourceVersion, uid)
 		failed = errors.Join(failed, m.retryConflict(client.IgnoreNotFound(m.client.Patch(ctx, pv.DeepCopy(), client.RawPatch(types.MergePatchType, []byte(patch))))))
 	}
+	m.remind(ctx, plan.remind)
 	return errors.Join(failed, m.applyHandover(ctx, r, plan), m.deleteVolumes(ctx, plan.delete))
+}
+
+const remindedAnnotation = "shoal.dev/reminded"
+
+// remind changes PVCs, so that Kubernetes binds them now. If its controller sees a PVC before the PV,
+// it looks again only after up to 15 s (pv_controller.go, syncUnboundClaim).
+func (m *reconciler) remind(ctx context.Context, claims []*corev1.PersistentVolumeClaim) {
+	patch := client.RawPatch(types.MergePatchType, fmt.Appendf(nil, `{"metadata":{"annotations":{%q:"true"}}}`, remindedAnnotation))
+	for _, claim := range claims {
+		_ = m.client.Patch(ctx, claim.DeepCopy(), patch) // after an error, the claim is only bound later
+	}
 }
 
 func (m *reconciler) deleteVolumes(ctx context.Context, all []client.Object) (failed error) {

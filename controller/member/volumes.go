@@ -58,6 +58,8 @@ type volumePlan struct {
 	// handOver, adopt and unprotect are the steps of handover.go.
 	handOver, adopt []client.Object
 	unprotect       []*corev1.PersistentVolume
+	// remind are the PVCs that are not bound, although Kubernetes knows their PVs.
+	remind []*corev1.PersistentVolumeClaim
 	// problems are messages about what a person has to correct.
 	problems []string
 	// pending are the namespaces whose PVC is not bound yet.
@@ -231,6 +233,10 @@ func (p *volumePlan) planPair(r *shoalv1alpha1.ModelReplica, newPV *corev1.Persi
 		p.adopt = append(p.adopt, pv)
 	case pvc != nil && pv.Spec.ClaimRef.UID != pvc.UID && (pv.Spec.ClaimRef.UID != "" || pvc.Status.Phase == corev1.ClaimLost):
 		p.rebind[pv] = pvc.UID
+	case pvc != nil && pvc.Status.Phase == corev1.ClaimPending && pv.Status.Phase == corev1.VolumeAvailable:
+		if pvc.Annotations[remindedAnnotation] == "" {
+			p.remind = append(p.remind, pvc)
+		}
 	}
 	if pvc == nil {
 		newPVC.Spec.Resources.Requests = storage(size)

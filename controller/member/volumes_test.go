@@ -73,6 +73,26 @@ func TestPlanVolumes(t *testing.T) {
 	}
 }
 
+// TestPendingClaimIsReminded: Kubernetes has seen the PVC before its PV.
+func TestPendingClaimIsReminded(t *testing.T) {
+	r, have := replicaOf(nil), newVolumes()
+	pv, pvc := volumePair(r, "default")
+	pv.OwnerReferences = []metav1.OwnerReference{{Name: r.Name, Controller: new(true)}}
+	pvc.OwnerReferences, pvc.Status.Phase = pv.OwnerReferences, corev1.ClaimPending
+	have.pvs[pv.Name], have.pvcs["default"] = pv, pvc
+	expect := func(when string, want int) {
+		t.Helper()
+		if got := planVolumes(r, have, map[string]*metav1.PartialObjectMetadata{"default": {}}).remind; len(got) != want {
+			t.Errorf("%s: %d claims are reminded, want %d", when, len(got), want)
+		}
+	}
+	expect("before Kubernetes knows the PV", 0)
+	pv.Status.Phase = corev1.VolumeAvailable
+	expect("afterwards", 1)
+	pvc.Annotations = map[string]string{remindedAnnotation: "true"}
+	expect("a second time", 0)
+}
+
 // TestCacheGetsItsCommit: the PV of an earlier release is replaced, and its PVC stays.
 func TestCacheGetsItsCommit(t *testing.T) {
 	r, have := replicaOf(nil), newVolumes()
