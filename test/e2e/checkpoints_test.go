@@ -176,8 +176,7 @@ func (i *installation) testWhatKeepSpares() {
 
 // BenchmarkCheckpoint measures the time from the start of shoal distribute in a Pod until a Pod on
 // another node sees the checkpoint. In turns with that, the same Pod pushes the same files to a
-// distribution registry on this machine's disk, without TLS. For comparison, this machine then
-// distributes them through the API server.
+// distribution registry on this machine's disk, without TLS.
 func BenchmarkCheckpoint(b *testing.B) {
 	i, services := newTrainingCluster(b), &sample{reach: map[string]string{}, registryDir: map[string]string{}}
 	registry := services.registry(b, "plain", registryserver.Config{}).Addr().String()
@@ -206,7 +205,7 @@ func BenchmarkCheckpoint(b *testing.B) {
 	median := func(all []float64) float64 { return slices.Sorted(slices.Values(all))[len(all)/2] }
 	for _, megabytes := range []int{30, 1024} {
 		b.Run(fmt.Sprint(megabytes, "MiB"), func(b *testing.B) {
-			var push, command, seen, ratio, tunnel []float64
+			var push, command, seen, ratio []float64
 			for k := range 5 {
 				version := fmt.Sprint(megabytes, "-", k)
 				dir := filepath.Join(data, version)
@@ -217,16 +216,11 @@ func BenchmarkCheckpoint(b *testing.B) {
 				at, _ := i.awaitLatest(follower, "bench-"+version)
 				command, seen = append(command, ended.Sub(began).Seconds()), append(seen, at.Sub(began).Seconds())
 				ratio = append(ratio, seen[k]/push[k])
-				syscall.Sync()
-				began = time.Now()
-				i.run(shoalProgram(b), "distribute", dir, "--model-name=outside", "--version", version, "--keep=1", "--state", b.TempDir())
-				tunnel = append(tunnel, time.Since(began).Seconds())
 				must(b, os.RemoveAll(dir))
 			}
 			b.Logf("seconds of push: %.2f, of distribute: %.2f, until seen: %.2f", push, command, seen)
 			b.ReportMetric(median(push), "push_s")
 			b.ReportMetric(median(command), "distribute_s")
-			b.ReportMetric(median(tunnel), "from_outside_s")
 			b.ReportMetric(median(seen), "seen_s")
 			b.ReportMetric(median(seen)-2*median(push), "s_over_twice_push")
 			b.ReportMetric(median(ratio), "seen/push")
