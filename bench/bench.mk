@@ -40,9 +40,10 @@ bench-all: bench bin/sim #: renew all raw results of that page
 	$(MAKE) --no-print-directory bench-far ARGS="--out $(RESULTS)/far.jsonl"
 	bin/far --only mirror,pull,push --round-trip 30ms --loss 1 --out $(RESULTS)/far.jsonl
 	$(MAKE) --no-print-directory bench-hub ARGS="--out $(RESULTS)/hub.jsonl"
-	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
+	$(MAKE) --no-print-directory bench-cluster BENCH='StartTimes|BusyNode|Checkpoint' | grep '^Benchmark.*ns/op' >$(RESULTS)/cluster.txt
 	$(MAKE) --no-print-directory bench-dashboard | grep '^Benchmark.*ns/op' >$(RESULTS)/dashboard.txt
 	$(MAKE) --no-print-directory bench-scale | grep '^\[' >$(RESULTS)/scale.json
+	$(MAKE) --no-print-directory bench-scale ARGS="--nodes 2000 --only-status" | grep '^\[' >$(RESULTS)/status.json
 	$(MAKE) --no-print-directory bench-fleet ARGS="--rounds 1" | grep '^\[' >$(RESULTS)/fleet.json
 	$(MAKE) --no-print-directory bench-push | grep '^{' >$(RESULTS)/push.json
 	$(MAKE) --no-print-directory bench-sim-page bench-page

@@ -20,6 +20,7 @@ type measured struct {
 	Fanout    []fanoutRun
 	sims      []simulation
 	Scale     []scaleRun
+	Status    []scaleRun
 	Fleet     []fleetRun
 	Push      pushRun
 	Cluster   map[string]float64 // metrics of make bench-cluster, by unit
@@ -52,7 +53,7 @@ type simulation struct {
 }
 
 func readResults(dir string) (m measured, err error) {
-	var errs [12]error
+	var errs [13]error
 	m.fast, errs[0] = results.Read[results.Line](filepath.Join(dir, "fast.jsonl"))
 	m.Fanout, errs[1] = results.Read[fanoutRun](filepath.Join(dir, "fanout.jsonl"))
 	m.sims, errs[2] = results.Read[simulation](filepath.Join(dir, "sim.jsonl"))
@@ -65,6 +66,7 @@ func readResults(dir string) (m measured, err error) {
 	m.Fleet, errs[9] = readJSON[[]fleetRun](filepath.Join(dir, "fleet.json"))
 	m.Push, errs[10] = readJSON[pushRun](filepath.Join(dir, "push.json"))
 	m.hub, errs[11] = results.Read[results.Line](filepath.Join(dir, "hub.jsonl"))
+	m.Status, errs[12] = readJSON[[]scaleRun](filepath.Join(dir, "status.json"))
 	return m, errors.Join(errs[:]...)
 }
 

@@ -17,6 +17,7 @@ type scaleRun struct {
 	AdapterBytes int     `json:"adapter_bytes"`
 	NewModel     float64 `json:"new_model_seconds"`
 	ScaleUpCPU   float64 `json:"scale_up_cpu_seconds"`
+	Status       float64 `json:"status_seconds"`
 	Restarts     map[string]struct{ Seconds, Dropped float64 }
 }
 

@@ -11,7 +11,7 @@
 //	Describe returns the same for the web page and for metrics
 //	Apply    writes the spec; with Wait, it follows the status until Explain finds no reason to wait any longer
 //
-// Distribute also uploads files to the built-in registry, through a tunnel of the API server.
+// Distribute also uploads files to the built-in registry, from outside through a tunnel of the API server.
 // Sign runs cosign on the image of a model, also there. Refresh moves a model that Pods name to a new commit.
 // DeleteImage deletes an image that has outlasted its ModelDistribution, and Status lists these.
 // Find resolves what users write for a model. StatusOfNodes and StatusOfNode show what nodes have.

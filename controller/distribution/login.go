@@ -20,7 +20,7 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 )
 
-// This file logs in to the built-in registry, through a tunnel of the API server.
+// This file logs in to the built-in registry.
 
 const (
 	// loginWait is how long logIn waits for the hub and the built-in registry.
@@ -87,7 +87,7 @@ func (r *distribution) annotate(ctx context.Context, key, value string) error {
 	return readable(err)
 }
 
-// connect returns the way to the registry. TLS runs inside the tunnel, so the API server does not see the password.
+// connect returns the way to the registry. TLS ends there, so the API server does not see the password.
 func (r *distribution) connect(ctx context.Context, to *v1alpha1.UploadStatus) (*builtin.Client, error) {
 	if err := r.checkMayConnect(ctx, to.Namespace); err != nil {
 		return nil, err

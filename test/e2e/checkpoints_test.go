@@ -133,6 +133,25 @@ func TestCheckpointGuide(t *testing.T) {
 	i.awaitStored(0, 1<<20)
 	i.run("kubectl", "delete", "pod/follower", "deployment/sampler")
 	i.testWhatKeepSpares()
+
+	t.Log("a Pod that cannot reach the registry's Service takes the API server")
+	blocked := i.trainer("blocked", filepath.Dir(newModel("blocked", 1<<10).folder(t, "m")))
+	blocked.Spec.ServiceAccountName = "trainer"
+	blocked.Spec.HostAliases = []corev1.HostAlias{{IP: "127.0.0.1", Hostnames: []string{"shoal-registry." + shoalNS + ".svc"}}}
+	run(t, i.client, blocked, false)
+	i.expect(i.run("kubectl", "exec", "blocked", "--", "/opt/shoal/shoal", "distribute", "/data/m"), "pass the API server", "claimName")
+}
+
+// trainer returns a Pod that has Shoal's program in /opt/shoal, and a folder of this machine in /data.
+func (i *installation) trainer(name, data string) *corev1.Pod {
+	pod := appPod(name, busyboxImage, i.cluster.Nodes[0].Name, "-c", "sleep 36000")
+	program := &corev1.CSIVolumeSource{Driver: "csi.shoal.dev", ReadOnly: new(true), VolumeAttributes: map[string]string{"program": "true"}}
+	pod.Spec.Volumes = []corev1.Volume{
+		{Name: "shoal", VolumeSource: corev1.VolumeSource{CSI: program}},
+		{Name: "data", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: data}}},
+	}
+	pod.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "shoal", MountPath: "/opt/shoal"}, {Name: "data", MountPath: "/data"}}
+	return pod
 }
 
 // testWhatKeepSpares: --keep deletes nothing of another team or model, no version without the flag,
@@ -182,14 +201,7 @@ func BenchmarkCheckpoint(b *testing.B) {
 	registry := services.registry(b, "plain", registryserver.Config{}).Addr().String()
 	i.run("kubectl", "create", "rolebinding", "trainer", "--clusterrole=shoal-model-editor", "--serviceaccount=default:default")
 	data := b.TempDir()
-	trainer := appPod("trainer", busyboxImage, i.cluster.Nodes[0].Name, "-c", "sleep 36000")
-	program := &corev1.CSIVolumeSource{Driver: "csi.shoal.dev", ReadOnly: new(true), VolumeAttributes: map[string]string{"program": "true"}}
-	trainer.Spec.Volumes = []corev1.Volume{
-		{Name: "shoal", VolumeSource: corev1.VolumeSource{CSI: program}},
-		{Name: "data", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: data}}},
-	}
-	trainer.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "shoal", MountPath: "/opt/shoal"}, {Name: "data", MountPath: "/data"}}
-	run(b, i.client, trainer, false)
+	run(b, i.client, i.trainer("trainer", data), false)
 	follower := i.follower(i.cluster.Nodes[1], "run=bench")
 
 	// inPod returns when a command began and ended, without the time of kubectl exec.
@@ -219,11 +231,10 @@ func BenchmarkCheckpoint(b *testing.B) {
 				must(b, os.RemoveAll(dir))
 			}
 			b.Logf("seconds of push: %.2f, of distribute: %.2f, until seen: %.2f", push, command, seen)
-			b.ReportMetric(median(push), "push_s")
-			b.ReportMetric(median(command), "distribute_s")
-			b.ReportMetric(median(seen), "seen_s")
-			b.ReportMetric(median(seen)-2*median(push), "s_over_twice_push")
-			b.ReportMetric(median(ratio), "seen/push")
+			b.Logf("that is %.1f s more than twice the push (target for 1 GiB: 3)", median(seen)-2*median(push))
+			for unit, all := range map[string][]float64{"push_%d_s": push, "distribute_%d_s": command, "seen_%d_s": seen, "ratio_%d": ratio} {
+				b.ReportMetric(median(all), fmt.Sprintf(unit, megabytes))
+			}
 		})
 	}
 }
