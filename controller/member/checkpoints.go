@@ -40,14 +40,14 @@ func (m *reconciler) isUnusedCheckpoint(ctx context.Context, r *shoalv1alpha1.Mo
 	return true, nil
 }
 
-// checkpointUsersChange passes the events of Pods that begin or end to hold a checkpoint's claim.
-func (m *reconciler) checkpointUsersChange() predicate.Predicate {
-	changes := predicate.NewPredicateFuncs(m.namesCheckpoint)
+// comesOrGoes passes the events with which a Pod that matters is created or ends.
+func comesOrGoes(matters func(client.Object) bool) predicate.Predicate {
+	changes := predicate.NewPredicateFuncs(matters)
 	changes.UpdateFunc = func(e event.UpdateEvent) bool {
 		p, ok := e.ObjectNew.(*corev1.Pod)
 		// If the watch was broken, a new Pod with the same name can arrive as an update.
 		hasChanged := ok && (podview.HasEnded(p) || p.UID != e.ObjectOld.GetUID())
-		return hasChanged && (m.namesCheckpoint(e.ObjectOld) || m.namesCheckpoint(p))
+		return hasChanged && (matters(e.ObjectOld) || matters(p))
 	}
 	return changes
 }

@@ -165,7 +165,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		Watches(&corev1.Namespace{}, all, builder.OnlyMetadata, builder.WithPredicates(predicate.LabelChangedPredicate{})).
 		WatchesRawSource(peers.Changes(all)).
 		WatchesRawSource(starting.Changes(pods, predicate.NewPredicateFuncs(m.mayMountModel))).
-		WatchesRawSource(claiming.Changes(all, m.checkpointUsersChange())).
+		WatchesRawSource(claiming.Changes(all, comesOrGoes(m.namesCheckpoint))).
 		WatchesRawSource(source.Channel(m.region.changes, all)).
 		WatchesRawSource(source.Channel(m.region.podChanges, pods)).
 		// One reconciliation at the start, even without any ModelReplica: a new tracker waits for its first desired set.

@@ -25,7 +25,7 @@ func newTrainingCluster(t testing.TB) *installation {
 	t.Helper()
 	c, client := addCluster(t, newWorld(t), "one", 2)
 	i, programs := newInstallation(t, c, client), cluster.Files{}
-	for _, name := range strings.Fields("sh date head ls mkdir sha256sum sleep") {
+	for name := range strings.FieldsSeq("sh date head ls mkdir sha256sum sleep") {
 		programs["/bin/"+name] = "/usr/bin/" + name
 	}
 	i.prepare()
