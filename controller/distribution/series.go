@@ -66,8 +66,11 @@ func surplus(series []*v1alpha1.ModelDistribution, keep int) []*v1alpha1.ModelDi
 
 // whyKept returns why an old checkpoint has to stay, or "".
 func whyKept(d *v1alpha1.ModelDistribution) string {
+	if d.Status.ObservedGeneration < d.Generation { // after a restore, the status names no cluster
+		return "the hub has not processed it yet"
+	}
 	for _, c := range d.Status.Clusters {
-		if c.Replica != "" && !c.ClaimUnused {
+		if c.Unreachable || c.Replica != "" && !c.ClaimUnused {
 			return "a Pod uses its claim in the cluster " + c.Name + ", or that cluster has not said otherwise"
 		}
 	}

@@ -74,4 +74,12 @@ func TestWhyKept(t *testing.T) {
 	if why := whyKept(d); !strings.Contains(why, "silent") {
 		t.Errorf("a cluster has not said that it is unused, but the reason is %q", why)
 	}
+	d.Status.Clusters = []v1alpha1.ClusterStatus{{Name: "away", Unreachable: true}}
+	if whyKept(d) == "" {
+		t.Error("it may go, although a cluster does not answer")
+	}
+	d.Generation, d.Status = 1, v1alpha1.ModelDistributionStatus{}
+	if whyKept(d) == "" {
+		t.Error("it may go, although it has no status")
+	}
 }
