@@ -55,7 +55,7 @@ func TestDocs(t *testing.T) {
 		newStage := stages[name]
 		switch {
 		case !consoleBlock.Match(text):
-		case name == "docs/walk-through.md": // needs clusters: see TestWalkThrough in test/e2e
+		case name == "docs/walk-through.md", name == "docs/checkpoints.md": // these need clusters, so test/e2e follows them
 		case newStage == nil:
 			t.Errorf("%s shows output, and TestDocs has no stage for it", name)
 		default:
