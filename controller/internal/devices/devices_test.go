@@ -176,7 +176,9 @@ func TestDevicePluginComesFirst(t *testing.T) {
 func TestSlowNamespaceHoldsUpNoOther(t *testing.T) {
 	inventory := inventoryOf(t, allocated("a", "shared", ""))
 	inventory.spent["slow"] = namespaceBudget
-	for namespace, want := range map[string]bool{"slow": true, "team": false} {
+	// In the other order, the slow namespace would get the exact answer that the team's search has left.
+	for _, namespace := range []string{"slow", "team"} {
+		want := namespace == "slow"
 		pod := podOf(t, namespace, requesting("nvidia.com/gpu: 2"))
 		pod.Namespace = namespace
 		request, err := inventory.RequestOf(t.Context(), pod)
