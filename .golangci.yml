@@ -44,9 +44,9 @@ linters:
       - path: _test\.go
         linters: [errcheck, noctx, bodyclose, contextcheck, unparam]
       # distribution's S3 driver has a client of the first AWS SDK, and this package adds to that client.
-      - path: internal/builtin/bucket/
+      - path: internal/builtin/bucketstore/
         linters: [staticcheck]
         text: aws-sdk-go is deprecated
       # One function drains and closes the bodies of all answers there.
-      - path: internal/registry/upload\.go
+      - path: internal/oci/registry/upload\.go
         linters: [bodyclose]

@@ -80,7 +80,7 @@ demo: ## bring a model to four nodes on this machine
 
 # The tests that need neither root nor the programs of make tools. Many of them wait, so several run at the same time.
 # Packages start in the order of the arguments, and the slow ones must not end alone. ./cmd/shoal prints a first result.
-SLOW_PACKAGES := ./test ./model/publish ./peer ./swarm ./mirror ./peer/store
+SLOW_PACKAGES := ./test ./internal/model/publish ./peer ./peer/swarm ./mirror ./internal/store
 # Without those that have targets of their own: linking each takes seconds, and its tests would only skip themselves.
 OTHER_PACKAGES = $$(go list -e -find ./... | grep -vE '/(test/(controlplane|disks|e2e|kernel|page|pulls|site|thirdparty)|bench/busy)$$')
 # make test QUICK= also runs the tests that call tier.Slow.
@@ -156,13 +156,14 @@ PLATFORMS := darwin/arm64 windows/amd64
 platforms: #: check that shoal compiles for macOS and Windows
 	@$(RUN_ALL) -- $(PLATFORMS:%=platforms/%)
 platforms/%:
-	GOOS=$(*D) GOARCH=$(*F) go vet ./cmd/shoal ./model/source ./internal/disk
+	GOOS=$(*D) GOARCH=$(*F) go vet ./cmd/shoal ./internal/source ./internal/disk
 
 # The race detector needs cgo and much time, so it checks only the packages with the most concurrency.
 # The longest one starts first.
-RACE := ./peer ./swarm ./mirror ./peer/transfer ./peer/store ./tracker ./tracker/client ./peer/gossip ./peer/pullthrough ./mirror/internal/fill ./internal/registry
-RACE_REST := ./controller/... ./model/... ./peer/... ./mirror/... ./tracker/... ./internal/transfer/... \
-  ./internal/terminal/progress/... ./internal/cloud/acr/...
+RACE := ./peer ./peer/swarm ./mirror ./peer/transfer ./internal/store ./tracker ./tracker/client ./peer/gossip ./peer/internal/containerd/pullthrough ./mirror/internal/fill ./internal/oci/registry
+RACE_REST := ./controller/... ./internal/model/... ./internal/source/... ./internal/oci/upload/... ./internal/store/... ./cmd/shoal/internal/distribution/... \
+  ./peer/... ./mirror/... ./tracker/... ./internal/traffic/... \
+  ./internal/text/progress/... ./internal/cloud/acr/...
 RACE_TEST = $(LESS_GC) CGO_ENABLED=1 $(GOTEST) -race -short -timeout 30m -p 3 -parallel 4
 # By default, the detector maps new memory for each large buffer, and takes a fault for each of its pages.
 race race-rest: export GORACE ?= clear_shadow_mmap_threshold=67108864 atexit_sleep_ms=0

@@ -163,13 +163,13 @@ bench-cluster: tools $(if $(findstring FirstPod,$(BENCH))$(filter .,$(BENCH)),$(
 .PHONY: bench-idle
 bench-idle: BENCH = CheckModel|IdleNode
 bench-idle: bin/shoal #: measure idle peers
-	@$(GOBENCH) -p 1 ./peer/store ./bench/busy
+	@$(GOBENCH) -p 1 ./internal/store ./bench/busy
 
 # Measures what signatures add to a mount (as root), and how fast hostile ones are refused, in a minute.
 .PHONY: bench-signatures
 bench-signatures: bin/shoal #: measure the check of signatures
 	@$(GOBENCH) ./bench/busy -bench SignedMounts
-	@$(GOBENCH) ./internal/signature -benchtime 20x -benchmem
+	@$(GOBENCH) ./internal/oci/signature -benchtime 20x -benchmem
 
 # Simulates a thousand nodes and a model of 1 TB in virtual time. The tracker's code is real; links and the torrent library are simulated.
 # First, it repeats some measurements of bench-fanout for comparison. The last line of the output is a JSON object.

@@ -44,7 +44,6 @@ import (
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/certs/nodesettings"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
 )
@@ -259,7 +258,7 @@ func podRoutes(mgr ctrl.Manager, cfg Config, nodes *nodeserver.Server, drafts *r
 	nodes.Tokens = api.AuthenticationV1().TokenReviews()
 	mux := http.NewServeMux()
 	mux.Handle("POST "+certs.CertificatesPath, cfg.Authority)
-	mux.HandleFunc("GET "+nodesettings.Path, cfg.Authority.ServeSettings)
+	mux.HandleFunc("GET "+certs.NodeSettingsPath, cfg.Authority.ServeSettings)
 	mux.Handle(packing.ReportsPath, packing.NewReportServer(api, cfg.Namespace))
 	mux.Handle("GET "+nodeview.Path, nodes)
 	if cfg.Hub != nil {

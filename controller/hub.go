@@ -17,7 +17,6 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/hub"
-	"github.com/shoal-project/shoal/controller/internal/modelmetrics"
 	"github.com/shoal-project/shoal/controller/internal/nodefiles"
 	"github.com/shoal-project/shoal/controller/internal/nodeserver"
 	"github.com/shoal-project/shoal/controller/internal/registrypod"
@@ -100,7 +99,7 @@ func addHub(ctx context.Context, mgr ctrl.Manager, cfg Config, nodes *nodeserver
 	nodes.Members = models.Clusters
 	// Only the active controller serves the state of the models, so that none counts twice.
 	err = mgr.Add(manager.RunnableFunc(func(context.Context) error {
-		return cfg.Registerer.Register(modelmetrics.New(mgr.GetClient()))
+		return cfg.Registerer.Register(newModelCollector(mgr.GetClient()))
 	}))
 	if err != nil {
 		return err

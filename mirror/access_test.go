@@ -21,11 +21,11 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -289,10 +289,10 @@ func TestBlobOnDiskProvesNothing(t *testing.T) {
 	}
 	other := Repository{Upstream: "reg.example.com", Name: "other/model"}
 	wait.For(t, "the blob is closed, as after a restart", func() bool { r.mirror.blobs.CloseIdle(); return r.fill(layer) == nil })
-	if _, err := r.mirror.Blob(wait.Context(t), other, layer); !registries.HasStatus(err, http.StatusNotFound) {
+	if _, err := r.mirror.Blob(wait.Context(t), other, layer); !upstreams.HasStatus(err, http.StatusNotFound) {
 		t.Errorf("opening it through a repository that does not have it: %v, want status 404", err)
 	}
-	if _, err := r.mirror.Stat(wait.Context(t), other, layer); !registries.HasStatus(err, http.StatusNotFound) {
+	if _, err := r.mirror.Stat(wait.Context(t), other, layer); !upstreams.HasStatus(err, http.StatusNotFound) {
 		t.Errorf("a repository that does not have the blob: %v, want status 404", err)
 	}
 }
@@ -326,7 +326,7 @@ func TestOutageGivesNoAccess(t *testing.T) {
 	expect("after the revocation", false)
 
 	answerWith(0)
-	blob, err := m.Blob(wait.Context(t), repo.As(registries.Anonymous), layer) // another account brings the blob to the disk
+	blob, err := m.Blob(wait.Context(t), repo.As(upstreams.Anonymous), layer) // another account brings the blob to the disk
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -354,7 +354,7 @@ func TestLoginPageGivesNoAccess(t *testing.T) {
 	r := newRig(t)
 	layer, _ := r.push(5000)
 	m, owner := r.mirror, Repository{Upstream: "reg.example.com", Name: repoName}
-	stranger := owner.As(registries.Anonymous)
+	stranger := owner.As(upstreams.Anonymous)
 	answerWith := func(fault registryserver.Fault) {
 		r.setFault(func(*http.Request) registryserver.Fault { return fault })
 		r.forgetAnswers() // as a restart does
@@ -429,7 +429,7 @@ func TestNamedRegistriesHaveToSend(t *testing.T) {
 		t.Errorf("a registry that sends something else: %d, confirmed %t", status, ok)
 	}
 	sends.Store(true)
-	r.mirror.failures.Clear(registries.ObjectKey{Repo: Repository{Upstream: name, Name: repoName}, What: layer.String()})
+	r.mirror.failures.Clear(upstreams.ObjectKey{Repo: Repository{Upstream: name, Name: repoName}, What: layer.String()})
 	if status, ok := confirmed(name, true); status != 200 || !ok {
 		t.Errorf("a registry that sends the blob: %d, confirmed %t", status, ok)
 	}

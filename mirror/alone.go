@@ -7,7 +7,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
 )
 
 // serveAlone answers a request with pullapi.AloneParameter.

@@ -5,24 +5,24 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/mirror/internal/background"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/mirror/internal/runner"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // Upstream says how the mirror reads from a registry.
-type Upstream = registries.Upstream
+type Upstream = upstreams.Upstream
 
 // Repository is a repository of an upstream, as one account reads it.
-type Repository = registries.Repository
+type Repository = upstreams.Repository
 
 // UpstreamError says that an upstream registry refused a request or failed.
-type UpstreamError = registries.UpstreamError
+type UpstreamError = upstreams.UpstreamError
 
 // ACR finds temporary credentials of an instance of Alibaba Cloud Container Registry.
-type ACR = registries.ACR
+type ACR = upstreams.ACR
 
 // Manifest is a manifest or an index whose digest was checked.
 type Manifest = pullapi.Manifest
@@ -33,11 +33,11 @@ type Blob = fill.Blob
 // Errors that callers can test for.
 var (
 	// ErrUnknownUpstream means that no upstream with this name is configured, and no replica names it.
-	ErrUnknownUpstream = registries.ErrUnknownUpstream
+	ErrUnknownUpstream = upstreams.ErrUnknownUpstream
 	// ErrStopped means that the mirror is shutting down.
-	ErrStopped = runner.ErrStopped
+	ErrStopped = background.ErrStopped
 	// ErrWrongBytes means that upstream sent content that does not match the requested digest.
-	ErrWrongBytes = registries.ErrWrongBytes
+	ErrWrongBytes = upstreams.ErrWrongBytes
 )
 
 // Blob opens a blob, and starts its fill if necessary. It returns when the size is known. The caller closes the blob.

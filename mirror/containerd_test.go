@@ -12,10 +12,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 func cacheTagsForEver(c *Config) { c.TagTTL = time.Hour }
@@ -83,7 +83,7 @@ func TestContainerdJoinsNoEarlierRequest(t *testing.T) {
 
 	const later = 20
 	arrived := time.Now()
-	repo := Repository{Upstream: "reg.example.com", Name: repoName}.As(registries.Anonymous)
+	repo := Repository{Upstream: "reg.example.com", Name: repoName}.As(upstreams.Anonymous)
 	for range later {
 		pulls.Go(func() {
 			if got, _, err := r.mirror.manifests.ManifestSince(wait.Context(t), repo, "v1", arrived); got.Digest != two.Digest {

@@ -3,7 +3,7 @@
 //
 //	node ── GET /v2/... ──> Handler ──> Blob ──> fill ── ranges ──> upstream registry
 //	                                     │        │
-//	                                     └──reads─┴─writes──> peer/store (disk)
+//	                                     └──reads─┴─writes──> store (disk)
 //
 // A fill is the transfer of one blob from its upstream to the mirror's disk. The first request for a blob starts its
 // fill, and all other requests for the blob share it. If a client asks for a range far ahead, the fill reads that
@@ -28,15 +28,15 @@
 //   - A node can read the images of its cluster's models, public images, and images that a registry gives to one of
 //     the node's Pods.
 //
-// This package connects the parts, answers HTTP requests, and follows the tracker. The parts are below internal:
+// This package connects the parts, answers HTTP requests, and follows the tracker. The parts are:
 //
 //	access          who may read what
+//	background      work and writes for which no request waits
 //	cachedisk       whether the disk fails
 //	fill            blobs: their transfer, their eviction, and windows
 //	manifests       manifests, tags, and what upstream has let an account read
-//	registries      clients for upstreams, accounts, and errors
 //	sharedendpoint  the same cache for the clients of Hugging Face and ModelScope
-//	writebehind     small files, for whose fsync no request waits
+//	upstreams       settings and clients for registries, accounts, and errors
 //
 // Mirror.Blob and Mirror.Manifest are independent of the HTTP server. Mirror.Handler serves them as the read side of
 // the OCI distribution API. The command `shoal mirror` runs New, Run and Handler.

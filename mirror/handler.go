@@ -12,14 +12,14 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/prefetch"
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/mirror/internal/access"
 	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // Handler serves the read side of the OCI distribution API: /v2/, blobs, manifests, tags and referrers. For nodes it
@@ -104,7 +104,7 @@ func (m *Mirror) serveTarget(w http.ResponseWriter, r *http.Request, who access.
 		return err
 	}
 	arrived := time.Now()
-	ctx, cancel := context.WithTimeoutCause(r.Context(), answerTime, registries.ErrSlow)
+	ctx, cancel := context.WithTimeoutCause(r.Context(), answerTime, upstreams.ErrSlow)
 	defer cancel()
 	pod := access.PodCredentials{Client: r.Header.Get(pullapi.ClientHeader), Authorization: r.Header.Get("Authorization")}
 	if pod.Client == "" {
@@ -119,7 +119,7 @@ func (m *Mirror) serveTarget(w http.ResponseWriter, r *http.Request, who access.
 	case err == nil && may.Challenge != "":
 		writeChallenge(w, repo, may.Challenge)
 		return nil
-	case err == nil && may.Access == "", pod.Client == pullapi.ClientToken && registries.Refused(err):
+	case err == nil && may.Access == "", pod.Client == pullapi.ClientToken && upstreams.Refused(err):
 		return errAskRegistry
 	case err != nil:
 		return err
@@ -295,7 +295,7 @@ func statusOf(kind pullapi.Kind, err error) (status int, code string) {
 		{registry.ErrTooManyReferrers, http.StatusUnprocessableEntity, "SIZE_INVALID"},
 		{ErrWrongBytes, http.StatusBadGateway, "DIGEST_INVALID"},
 		{ErrStopped, http.StatusServiceUnavailable, pullapi.CodeUpstream},
-		{registries.ErrSlow, http.StatusServiceUnavailable, pullapi.CodeUpstream},
+		{upstreams.ErrSlow, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{fill.ErrWindowUnused, http.StatusServiceUnavailable, pullapi.CodeUpstream},
 		{fill.ErrNoSpareRoom, http.StatusConflict, pullapi.CodeUpstream},
 		{fill.ErrMadeRoom, http.StatusServiceUnavailable, pullapi.CodeUpstream},

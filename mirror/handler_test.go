@@ -16,10 +16,10 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
@@ -224,7 +224,7 @@ func TestTagMoves(t *testing.T) {
 			t.Errorf("upstream is down: %d %s", got.status, got.body)
 		}
 	}
-	key := registries.ObjectKey{Repo: Repository{Upstream: "reg.example.com", Name: repoName}, What: "manifest v1"}
+	key := upstreams.ObjectKey{Repo: Repository{Upstream: "reg.example.com", Name: repoName}, What: "manifest v1"}
 	r.mirror.failures.Clear(key)
 	r.setFault(func(*http.Request) registryserver.Fault { return registryserver.Fault{Status: 403} })
 	if got := r.get(manifestPath("v1")); got.status != 403 {

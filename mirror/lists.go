@@ -13,8 +13,8 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // Tags asks upstream for the tags of a repository. query is sent along (n, last). It returns the answer's body and
@@ -30,7 +30,7 @@ func (m *Mirror) Tags(ctx context.Context, repo Repository, query string) ([]byt
 func (m *Mirror) Referrers(ctx context.Context, repo Repository, d digest.Digest, query string) ([]byte, http.Header, error) {
 	if query != "" {
 		content, header, err := m.list(ctx, repo, "referrers/"+d.String(), query, ocispec.MediaTypeImageIndex)
-		if refused, ok := errors.AsType[*registries.UpstreamError](err); !ok || refused.Down() {
+		if refused, ok := errors.AsType[*upstreams.UpstreamError](err); !ok || refused.Down() {
 			return content, header, err
 		}
 	}
@@ -47,7 +47,7 @@ func (m *Mirror) list(ctx context.Context, repo Repository, path, query, accept 
 	if err != nil {
 		return nil, nil, err
 	}
-	key := registries.ObjectKey{Repo: repo, What: path}
+	key := upstreams.ObjectKey{Repo: repo, What: path}
 	if err := m.failures.Recent(key, time.Now()); err != nil {
 		return nil, nil, err
 	}

@@ -18,18 +18,17 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/disk/format"
-	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/recent"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/mirror/internal/access"
+	"github.com/shoal-project/shoal/mirror/internal/background"
 	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/mirror/internal/runner"
 	"github.com/shoal-project/shoal/mirror/internal/sharedendpoint"
-	"github.com/shoal-project/shoal/mirror/internal/writebehind"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -126,16 +125,16 @@ type Mirror struct {
 	log     *slog.Logger
 	metrics *metrics
 	paths   pullapi.Parser
-	runner  *runner.Runner
+	runner  *background.Runner
 	reports reports
 	images  atomic.Pointer[map[desiredImage]imageBlobs] // see knownImages
 	readers readers
 
 	prefetched prefetched
 
-	logins        *registries.Logins
-	upstreams     *registries.Set
-	failures      registries.Failures // what upstream refused, or failed to send
+	logins        *upstreams.Logins
+	upstreams     *upstreams.Set
+	failures      upstreams.Failures // what upstream refused, or failed to send
 	health        *cachedisk.Health
 	store         *cachedisk.Store
 	manifestStore manifests.Store
@@ -144,7 +143,7 @@ type Mirror struct {
 	access        *access.Checker
 	shared        *sharedendpoint.Endpoint // may be nil
 	// The desired set has its own writer, so that a withdrawn permission never queues behind manifests.
-	desiredWriter, manifestWriter *writebehind.Files
+	desiredWriter, manifestWriter *background.Files
 
 	trackerAsked   atomic.Pointer[time.Time]     // when awaitDesired last asked the tracker and got an answer
 	loggedFailures *recent.Map[string, struct{}] // causes of failures that were logged
@@ -163,14 +162,14 @@ func New(cfg Config) (*Mirror, error) {
 	m := &Mirror{
 		health: &cachedisk.Health{Mirror: cfg.Name, Dir: cfg.Dir},
 		cfg:    cfg, log: cfg.Logger, metrics: newMetrics(), paths: pullapi.NewParser(),
-		runner: runner.New(), logins: registries.NewLogins(cfg.ECR), loggedFailures: recent.New[string, struct{}](time.Minute, 64),
-		desiredWriter: writebehind.New(cfg.Logger), manifestWriter: writebehind.New(cfg.Logger),
+		runner: background.NewRunner(), logins: upstreams.NewLogins(cfg.ECR), loggedFailures: recent.New[string, struct{}](time.Minute, 64),
+		desiredWriter: background.NewFiles(cfg.Logger), manifestWriter: background.NewFiles(cfg.Logger),
 	}
 	noteError := func(err error) { _ = m.health.Note(err) } // watchDisk reports it
 	m.desiredWriter.OnError, m.manifestWriter.OnError = noteError, noteError
 	m.trackerAsked.Store(new(time.Time))
 	var err error
-	m.upstreams, err = registries.NewSet(registries.SetConfig{
+	m.upstreams, err = upstreams.NewSet(upstreams.SetConfig{
 		Upstreams: cfg.Upstreams, Reach: cfg.Reach, Drafts: cfg.Drafts,
 		Parallel: cfg.Parallel, Retry: cfg.Retry, Stall: cfg.Stall, ACR: cfg.ACR,
 		ChecksNodes: cfg.Tracker != nil && cfg.Identify != nil,

@@ -23,13 +23,13 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
-	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 func TestMain(m *testing.M) {
@@ -370,7 +370,7 @@ func TestWrongBytes(t *testing.T) {
 			wait.For(t, "the blob is removed", func() bool { return len(r.mirror.store.Blobs()) == 0 })
 
 			r.setFault(nil)
-			r.mirror.failures.Clear(registries.ObjectKey{Repo: Repository{Upstream: "reg.example.com", Name: repoName}, What: d.String()})
+			r.mirror.failures.Clear(upstreams.ObjectKey{Repo: Repository{Upstream: "reg.example.com", Name: repoName}, What: d.String()})
 			if got := r.get(blobPath(d)); !bytes.Equal(got.body, blob) {
 				t.Errorf("later: %d, %d bytes, %v", got.status, len(got.body), got.err)
 			}
@@ -482,7 +482,7 @@ func TestRetryLater(t *testing.T) {
 	}
 	wait.For(t, "the fill is over", func() bool { return r.fill(d) == nil })
 	r.setFault(nil)
-	r.mirror.failures.Clear(registries.ObjectKey{Repo: Repository{Upstream: "reg.example.com", Name: repoName}, What: d.String()})
+	r.mirror.failures.Clear(upstreams.ObjectKey{Repo: Repository{Upstream: "reg.example.com", Name: repoName}, What: d.String()})
 	if got := r.get(blobPath(d)); !bytes.Equal(got.body, blob) {
 		t.Errorf("%d, %d bytes, %v", got.status, len(got.body), got.err)
 	}

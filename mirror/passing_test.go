@@ -18,10 +18,10 @@ import (
 	"github.com/opencontainers/go-digest"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

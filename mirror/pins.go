@@ -15,7 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -44,7 +44,7 @@ func (m *Mirror) pinDesired(ctx context.Context, set wire.DesiredReply) error {
 		owner := pinOwner(model)
 		if err := images[i].err; err != nil {
 			// Nodes read a refused image from elsewhere, with other credentials.
-			if !registries.Refused(err) && !images[i].at.Before(began) {
+			if !upstreams.Refused(err) && !images[i].at.Before(began) {
 				errs = append(errs, fmt.Errorf("model %s: %w", model.Name, err))
 			}
 			delete(pinned, owner)

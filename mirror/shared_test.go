@@ -17,8 +17,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
@@ -86,7 +86,7 @@ func newSharedRig(t testing.TB, habits modelhubtest.Habits, change ...func(*Conf
 		Dir: t.TempDir(), RangeSize: mib, Logger: slog.New(slog.NewTextHandler(&r.log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 		SharedEndpoint: &SharedEndpoint{
 			HuggingFace: r.hub.HuggingFace, ModelScope: r.hub.ModelScope, PlainTokens: true, Patience: time.Hour,
-			Allows: func(hubcache.Hub, string, string) bool { return true },
+			Allows: func(clientcache.Hub, string, string) bool { return true },
 			Retry:  retry.Policy{Tries: 2, Base: time.Millisecond, Max: time.Millisecond},
 			Now:    func() time.Time { return time.Unix(1e9, r.passed.Load()) },
 		},

@@ -18,13 +18,13 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/hubcache"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/source/modelhub"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/model/publish"
-	"github.com/shoal-project/shoal/model/source/modelhub"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -192,7 +192,7 @@ func (r *sharedRig) storeLayer(layer []byte) {
 func TestSharedChecksumGrantsNothing(t *testing.T) {
 	r := newSharedRig(t, modelhubtest.Habits{})
 	r.hub.Restrict(hubModel, modelhubtest.Private)
-	_, layer := r.withImage(hubcache.HuggingFace.Repository(r.hub.HuggingFace, hubModel))
+	_, layer := r.withImage(clientcache.HuggingFace.Repository(r.hub.HuggingFace, hubModel))
 	r.storeLayer(layer)
 	r.expectFile(weightsPath, weightsName, "Authorization", bearer)
 	for i, secret := range [][]byte{layer, r.files[weightsName]} {
@@ -221,7 +221,7 @@ func TestSharedReadsModelOfCluster(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newSharedRig(t, modelhubtest.Habits{})
-			registry, layer := r.withImage(hubcache.HuggingFace.Repository(cmp.Or(tc.endpoint, r.hub.HuggingFace), hubModel))
+			registry, layer := r.withImage(clientcache.HuggingFace.Repository(cmp.Or(tc.endpoint, r.hub.HuggingFace), hubModel))
 			if tc.isStored {
 				r.storeLayer(layer)
 			}
@@ -248,7 +248,7 @@ func TestSharedReadsModelOfCluster(t *testing.T) {
 // A tenant can write its own images, so the wrong bytes of one must not reach another team.
 func TestSharedDistrustsImages(t *testing.T) {
 	r := newSharedRig(t, modelhubtest.Habits{})
-	registry, layer := r.withImage(hubcache.HuggingFace.Repository(r.hub.HuggingFace, hubModel))
+	registry, layer := r.withImage(clientcache.HuggingFace.Repository(r.hub.HuggingFace, hubModel))
 	registry.setFault(func(req *http.Request) registryserver.Fault {
 		return registryserver.Fault{Flip: strings.HasSuffix(req.URL.Path, digest.FromBytes(layer).String())}
 	})
@@ -262,7 +262,7 @@ func TestSharedDistrustsImages(t *testing.T) {
 func TestSharedRefusals(t *testing.T) {
 	r := newSharedRig(t, modelhubtest.Habits{}, func(c *Config) {
 		c.SharedEndpoint.PlainTokens = false
-		c.SharedEndpoint.Allows = func(_ hubcache.Hub, name, revision string) bool { return name == hubModel && revision == "v1" }
+		c.SharedEndpoint.Allows = func(_ clientcache.Hub, name, revision string) bool { return name == hubModel && revision == "v1" }
 	})
 	r.hub.Tag(hubModel, "v1", r.commit)
 	const onlyModels, notServed, onlyTLS = "only downloads models", "byName.models", "only over TLS"
@@ -310,7 +310,7 @@ func FuzzSharedRoutes(f *testing.F) {
 	}
 	f.Add(http.MethodPost, modelAPI+"/paths-info/main", "")
 	r := newSharedRig(f, modelhubtest.Habits{}, func(c *Config) {
-		c.Logger, c.SharedEndpoint.Allows = nil, func(_ hubcache.Hub, name, _ string) bool { return name == hubModel }
+		c.Logger, c.SharedEndpoint.Allows = nil, func(_ clientcache.Hub, name, _ string) bool { return name == hubModel }
 	})
 	isAllowed := regexp.MustCompile(`^(/lfs$|/api/whoami-v2$|/api/v1/login$|/openapi/v1/users/me$|(/(open)?api(/v1|/resolve-cache)?/models)?/acme/tiny(/|$))`)
 	var strayed atomic.Pointer[string]

@@ -9,10 +9,10 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/source/modelhub"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
 	"github.com/shoal-project/shoal/mirror/internal/sharedendpoint"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/model/source/modelhub"
 )
 
 // SharedEndpoint says how the mirror answers the clients of Hugging Face and ModelScope.

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // TestSilentUpstream: containerd gets an answer after 10 s if the registry accepts connections but does not answer.
@@ -39,7 +39,7 @@ func TestSilentUpstreamKnownTag(t *testing.T) {
 	gate := make(chan struct{})
 	t.Cleanup(func() { close(gate) })
 	r.setFault(func(*http.Request) registryserver.Fault { return registryserver.Fault{Wait: gate} })
-	ctx, cancel := context.WithTimeoutCause(t.Context(), 100*time.Millisecond, registries.ErrSlow)
+	ctx, cancel := context.WithTimeoutCause(t.Context(), 100*time.Millisecond, upstreams.ErrSlow)
 	defer cancel()
 	if got, err := r.mirror.Manifest(ctx, repo, "v1"); got.Digest != want {
 		t.Errorf("%v, %v", got.Digest, err)

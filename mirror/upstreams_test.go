@@ -17,10 +17,10 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -75,7 +75,7 @@ func TestRegistriesThatReplicasName(t *testing.T) {
 
 	// A mirror that starts while the tracker does not answer serves the same registries.
 	r.mirror.desiredWriter.Wait()
-	again, err := registries.NewSet(registries.SetConfig{Parallel: 1, File: filepath.Join(r.mirror.cfg.Dir, "registries.json")})
+	again, err := upstreams.NewSet(upstreams.SetConfig{Parallel: 1, File: filepath.Join(r.mirror.cfg.Dir, "registries.json")})
 	if err != nil {
 		t.Fatal(err)
 	}

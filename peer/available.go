@@ -8,11 +8,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/layers"
-	"github.com/shoal-project/shoal/peer/internal/signed"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
+	"github.com/shoal-project/shoal/peer/internal/permission"
 )
 
 // This file keeps the files of a task's model available, and repairs them. Package repair looks for damage.
@@ -33,7 +33,7 @@ func (t *task) takeBaseline(img *image.Image) baseline {
 
 // keepAvailable makes the model's files available, and repairs them when they are damaged. It returns when ctx ends, or
 // with an error that a repair would not solve.
-func (t *task) keepAvailable(ctx context.Context, img *image.Image, unchecked *signed.Files) error {
+func (t *task) keepAvailable(ctx context.Context, img *image.Image, unchecked *permission.SignedFiles) error {
 	for {
 		if err := t.layers.AwaitComplete(ctx); err != nil {
 			return err
@@ -180,7 +180,7 @@ func (t *task) withdraw(img *image.Image, withdrawals int, why error) error {
 
 // setRepairing reports the model as not ready. Another task with the same image may know the cause better than `why`.
 func (t *task) setRepairing(img *image.Image, why error) {
-	t.setState(StateFetching, fmt.Errorf("%w: %s", advice.ErrDamaged, t.checker.CauseOfDamage(img.Manifest(), why.Error())))
+	t.setState(StateFetching, fmt.Errorf("%w: %s", nodereport.ErrDamaged, t.checker.CauseOfDamage(img.Manifest(), why.Error())))
 }
 
 // withdrawIfDamaged withdraws an image that was damaged before this attempt began, for example while the peer was down.

@@ -9,19 +9,19 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/peer/store"
 )
 
 // mountCache returns the folders of the model m and of its cache.
 func (n *node) mountCache(target string) (tree, cache string) {
 	n.t.Helper()
 	tree = n.mount(csi.Volume{Target: target, Model: "m"})
-	cache, err := n.MakeCache(wait.Context(n.t), tree, target, hubcache.Cache{HuggingFaceName: "o/m", ModelScopeName: "o/m"})
+	cache, err := n.MakeCache(wait.Context(n.t), tree, target, clientcache.Cache{HuggingFaceName: "o/m", ModelScopeName: "o/m"})
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -32,11 +32,11 @@ func TestCacheHasChecksums(t *testing.T) {
 	t.Parallel()
 	eachKindOfImage(t, func(t *testing.T, n *node, files map[string][]byte) {
 		_, cache := n.mountCache("/pods/1")
-		text, err := os.ReadFile(filepath.Join(cache, hubcache.ModelScope.Listing("o/m", "")))
+		text, err := os.ReadFile(filepath.Join(cache, clientcache.ModelScope.Listing("o/m", "")))
 		if err != nil {
 			t.Fatal(err)
 		}
-		l, err := hubcache.ParseListing(text)
+		l, err := clientcache.ParseListing(text)
 		if err != nil || len(l.Files) != len(files) {
 			t.Fatalf("%s: %v", text, err)
 		}
@@ -58,7 +58,7 @@ func TestCacheIsRepaired(t *testing.T) {
 	t.Parallel()
 	eachKindOfImage(t, func(t *testing.T, n *node, files map[string][]byte) {
 		tree, cache := n.mountCache("/pods/1")
-		shown := filepath.Join(cache, hubcache.ModelScope.Files("o/m"))
+		shown := filepath.Join(cache, clientcache.ModelScope.Files("o/m"))
 		pod, err := os.OpenRoot(shown)
 		if err != nil {
 			t.Fatal(err)

@@ -8,8 +8,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/peer/internal/advice"
-	"github.com/shoal-project/shoal/peer/internal/obstacles"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -23,7 +22,7 @@ func (p *Peer) sendReport(ctx context.Context, report wire.Progress) error {
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn: func(got httptrace.GotConnInfo) { tracker.Store(got.Conn.RemoteAddr().String()) },
 	})
-	e := obstacles.Exchange{Sent: time.Now()}
+	e := nodereport.Exchange{Sent: time.Now()}
 	e.Reply, e.Err = p.cfg.Tracker.ReportNode(ctx, report)
 	e.Received = time.Now()
 	e.Tracker, _ = tracker.Load().(string)
@@ -35,7 +34,7 @@ func (p *Peer) sendReport(ctx context.Context, report wire.Progress) error {
 
 // keepCheckingSetup tries the node's neighbour, and logs the faults of the node's setup, until ctx ends.
 func (p *Peer) keepCheckingSetup(ctx context.Context) error {
-	for retry.SleepAbout(ctx, obstacles.CheckupEvery) {
+	for retry.SleepAbout(ctx, nodereport.CheckupEvery) {
 		changed := p.checkup.ProbeNeighbour(ctx, time.Now())
 		if ctx.Err() != nil {
 			break // the probe was cut short
@@ -58,7 +57,7 @@ func (p *Peer) nodeProblems() (all []wire.Problem) {
 		t.mu.Lock()
 		err := t.err
 		t.mu.Unlock()
-		mirrorDates = max(mirrorDates, advice.CertificateDates(err, time.Now())) // the same one in any order
+		mirrorDates = max(mirrorDates, nodereport.CertificateDates(err, time.Now())) // the same one in any order
 	}
 	return p.checkup.Add(all, mirrorDates)
 }

@@ -11,7 +11,7 @@
 //	csi: NodePublishVolume      the kubelet asks for a volume
 //	RequestVolume               records it, and wakes followVolumes (channel volumesChanged)
 //	updateTasks                 starts a task, which repeats fetchModel after each failure
-//	  access.Gate.Resolve       finds the image, if the node may have it            Resolving
+//	  permission.Gate.Resolve   finds the image, if the node may have it            Resolving
 //	  checkSignature            applies the rule of the Pod's namespace, if it has one
 //	  room.Manager.Reserve      pins it, and reserves space for all of it
 //	  fetchLayers               runs while the repository confirms the layers       Fetching
@@ -31,29 +31,23 @@
 // This package has the demands, tasks, volumes and reports, and connects these packages:
 //
 //	transfer     fetches one layer from the mirror and from other peers into the store
-//	store        keeps layers on the disk, and exposes their files
+//	store        keeps layers on the disk, and exposes their files (internal/store)
 //	memory       keeps models in the page cache
-//	pullthrough  serves the ordinary images that containerd pulls
 //	csi          mounts models into Pods; it calls package peer
 //
 // The packages below internal know neither Peer nor task. Those that work on all models get a list from
 // views.go.
 //
 //	image        what a reference names
-//	access       whether the node may have an image
-//	signed       whether an image satisfies a signature rule
+//	permission   whether the node may have an image, and whether that satisfies a signature rule
 //	vouch        asks and answers neighbours while no mirror answers
 //	room         pins, disk space, and which models leave
-//	layers       the open layers of one model
-//	unfinished   the finished layers of models that are still being packed
-//	linkshare    when less important downloads may use the link
+//	layers       the open layers of one model, also of an unfinished one, and their turn on the link
 //	repair       finds damaged files, and withdraws them
-//	imagevolume  when containerd gets a model; snapshots makes the calls
+//	containerd/  image volumes, and the ordinary images that containerd pulls
 //	state        what outlasts a restart
-//	folder       claims, moves and removes the peer's folder
-//	advice       errors in words for users
-//	obstacles    what keeps Pods from their models, and the node from sharing
-//	metrics      what Prometheus reads
+//	datadir      claims, moves and removes the peer's folder
+//	nodereport   what keeps Pods from their models and the node from sharing, and the metrics
 //
 // # Locks
 //

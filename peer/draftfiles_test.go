@@ -12,11 +12,11 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/swarm"
+	"github.com/shoal-project/shoal/peer/swarm"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/room"
@@ -39,7 +39,7 @@ func (n *node) mountAsCache(name, reference string) {
 	v := csi.Volume{
 		Target: "/pods/" + name, Model: name, Image: reference, HuggingFaceName: "o/m", Commit: strings.Repeat("a", 40),
 	}
-	cache := hubcache.Cache{HuggingFaceName: v.HuggingFaceName, Commit: v.Commit}
+	cache := clientcache.Cache{HuggingFaceName: v.HuggingFaceName, Commit: v.Commit}
 	if _, err := n.MakeCache(wait.Context(n.t), n.mount(v), v.Target, cache); err != nil {
 		n.t.Fatal(err)
 	}

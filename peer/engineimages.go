@@ -3,8 +3,8 @@ package peer
 import (
 	"context"
 
-	"github.com/shoal-project/shoal/peer/internal/engineimages"
-	"github.com/shoal-project/shoal/peer/internal/snapshots"
+	"github.com/shoal-project/shoal/peer/internal/containerd/engineimages"
+	"github.com/shoal-project/shoal/peer/internal/containerd/snapshots"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/peer/internal/engineimages"
+	"github.com/shoal-project/shoal/peer/internal/containerd/engineimages"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/peertest"
 )

@@ -10,13 +10,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/peer/internal/access"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/layers"
-	"github.com/shoal-project/shoal/peer/internal/signed"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/peer/internal/permission"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
 
@@ -40,7 +39,7 @@ func (t *task) fetchModel(ctx context.Context, stop context.CancelCauseFunc) err
 	defer t.version.hold(img.Digest().String(), stop)()
 	err = t.fetchSigned(ctx, repos, img)
 	if lost, ok := errors.AsType[*model.OrdinaryError](err); ok { // the registry has lost a hash layer
-		if img, err = access.ResolveAsOrdinary(ctx, repos, tag, lost); err == nil {
+		if img, err = permission.ResolveAsOrdinary(ctx, repos, tag, lost); err == nil {
 			err = t.fetchSigned(ctx, repos, img)
 		}
 	}
@@ -68,7 +67,7 @@ func (t *task) fetchSigned(ctx context.Context, repos transfer.Repositories, img
 }
 
 // fetchImage fetches the image, and keeps it available until ctx ends. It returns earlier only with an error.
-func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img *image.Image, unchecked *signed.Files) error {
+func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img *image.Image, unchecked *permission.SignedFiles) error {
 	if err := t.gate.Begin(ctx, repos, img); err != nil {
 		return err
 	}
@@ -96,7 +95,7 @@ func (t *task) fetchImage(ctx context.Context, repos transfer.Repositories, img 
 
 // keepVouched fetches an image for which a neighbour has vouched, and keeps it available until ctx ends or a registry
 // refuses it. Pods that have it mounted by then keep their files.
-func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img *image.Image, unchecked *signed.Files) error {
+func (t *task) keepVouched(ctx context.Context, repos transfer.Repositories, img *image.Image, unchecked *permission.SignedFiles) error {
 	both, ctx := errgroup.WithContext(ctx)
 	both.Go(func() error { return t.gate.AwaitConfirmation(ctx, repos) })
 	both.Go(func() error {

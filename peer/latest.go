@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/selection"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

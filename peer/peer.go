@@ -14,27 +14,25 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/internal/oci/signature"
 	"github.com/shoal-project/shoal/internal/reach"
-	"github.com/shoal-project/shoal/internal/signature"
-	"github.com/shoal-project/shoal/internal/transfer/nodespeed"
-	"github.com/shoal-project/shoal/internal/transfer/patience"
-	"github.com/shoal-project/shoal/peer/internal/advice"
-	"github.com/shoal-project/shoal/peer/internal/engineimages"
-	"github.com/shoal-project/shoal/peer/internal/imagevolume"
-	"github.com/shoal-project/shoal/peer/internal/metrics"
-	"github.com/shoal-project/shoal/peer/internal/obstacles"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
+	"github.com/shoal-project/shoal/internal/traffic/patience"
+	"github.com/shoal-project/shoal/peer/internal/containerd/engineimages"
+	"github.com/shoal-project/shoal/peer/internal/containerd/imagevolume"
+	"github.com/shoal-project/shoal/peer/internal/containerd/pullthrough"
+	"github.com/shoal-project/shoal/peer/internal/containerd/snapshots"
+	"github.com/shoal-project/shoal/peer/internal/layers"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
+	"github.com/shoal-project/shoal/peer/internal/permission"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
-	"github.com/shoal-project/shoal/peer/internal/signed"
-	"github.com/shoal-project/shoal/peer/internal/snapshots"
 	"github.com/shoal-project/shoal/peer/internal/state"
-	"github.com/shoal-project/shoal/peer/internal/unfinished"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/peer/memory"
-	"github.com/shoal-project/shoal/peer/pullthrough"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/peer/swarm"
 	"github.com/shoal-project/shoal/peer/transfer"
-	"github.com/shoal-project/shoal/swarm"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -166,21 +164,21 @@ type Peer struct {
 	saved     state.Folder
 	verdicts  *state.Verdicts
 	uses      *state.Uses
-	verifier  *signed.Verifier
+	verifier  *permission.Verifier
 	offers    *vouch.Offers
 	transfers *transfer.Manager
 	images    *pullthrough.Server
 	keeper    *memory.Keeper
-	metrics   *metrics.Collector
-	refusals  obstacles.Refusals
-	checkup   obstacles.Checkup
+	metrics   *nodereport.Collector
+	refusals  nodereport.Refusals
+	checkup   nodereport.Checkup
 	runID     string // see wire.Sender
 	room      *room.Manager
 	checker   *repair.Checker
 	now       func() time.Time // the clock of reports, priorities and removals
 	speeds    nodespeed.Meter
 
-	unfinished   *unfinished.Fetcher
+	unfinished   *layers.UnfinishedFetcher
 	engineImages *engineimages.Keeper
 	containerd   *snapshots.Client // for engineImages; nil without a socket
 
@@ -218,7 +216,7 @@ func New(cfg Config) (*Peer, error) {
 	}
 	cfg = cfg.withDefaults()
 	saved := state.Folder{Dir: cfg.Dir, Write: cfg.Store.WriteFile, ChecksSignatures: cfg.Signatures != nil}
-	if err := saved.Claim(); err != nil && !advice.IsNodeFault(err) { // a peer must start on a full disk
+	if err := saved.Claim(); err != nil && !nodereport.IsNodeFault(err) { // a peer must start on a full disk
 		return nil, fmt.Errorf("peer: %w", err)
 	}
 	if err := cfg.Store.Rescope(transfer.RawScope); err != nil {
@@ -251,7 +249,7 @@ func (p *Peer) connectParts() (err error) {
 		Neighbours: vouch.Neighbours(cfg.Neighbours), Store: cfg.Store, Saved: p.saved, Verdicts: p.verdicts,
 		Lend: p.lend, Log: p.log,
 	}
-	p.verifier = signed.NewVerifier(cfg.Store, p.saved, p.log)
+	p.verifier = permission.NewVerifier(cfg.Store, p.saved, p.log)
 	registries := &p.cfg.Registries
 	registries.Connect()
 	p.transfers = transfer.New(transfer.Config{
@@ -265,7 +263,7 @@ func (p *Peer) connectParts() (err error) {
 	}); err != nil {
 		return err
 	}
-	p.unfinished = &unfinished.Fetcher{
+	p.unfinished = &layers.UnfinishedFetcher{
 		Registries: registries, Transfers: p.transfers, LayersAtOnce: p.layersAtOnce, Held: p.holdsPriority, Log: p.log,
 	}
 	p.room = room.NewManager(room.Config{
@@ -286,7 +284,7 @@ func (p *Peer) connectParts() (err error) {
 	if p.keeper, err = memory.NewKeeper(inMemory); err != nil {
 		return err
 	}
-	p.metrics = metrics.New(p.transfers, p.sample)
+	p.metrics = nodereport.NewCollector(p.transfers, p.sample)
 	if cfg.Registerer == nil {
 		return nil
 	}

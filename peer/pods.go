@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/peer/csi"
-	"github.com/shoal-project/shoal/peer/internal/obstacles"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -79,10 +79,10 @@ func (p *Peer) NoteAnswer(v csi.Volume, refused error) {
 
 // podProblems returns the Pods that wait in vain, lack selected models, run unsigned ones, or have seen damaged files.
 func (p *Peer) podProblems() []wire.Problem {
-	var waiters []obstacles.Waiter
+	var waiters []nodereport.Waiter
 	for _, w := range p.waitingVolumes() {
 		progress, _ := w.task.progress()
-		waiters = append(waiters, obstacles.Waiter{Volume: w.Volume, Progress: progress})
+		waiters = append(waiters, nodereport.Waiter{Volume: w.Volume, Progress: progress})
 	}
 	lacking := map[string][]string{}
 	p.mu.Lock()
@@ -93,8 +93,8 @@ func (p *Peer) podProblems() []wire.Problem {
 		}
 	}
 	p.mu.Unlock()
-	return slices.Concat(obstacles.Problems(&p.refusals, waiters, p.checker.RecentDamages(), p.now()),
-		obstacles.NotShown(lacking), obstacles.RunsUnsigned(p.unsignedMounts()))
+	return slices.Concat(nodereport.Problems(&p.refusals, waiters, p.checker.RecentDamages(), p.now()),
+		nodereport.NotShown(lacking), nodereport.RunsUnsigned(p.unsignedMounts()))
 }
 
 // maxReportedParts saves the tracker's memory, and keeps a report below the 128 KiB that trackers of

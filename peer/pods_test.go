@@ -14,11 +14,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
-	"github.com/shoal-project/shoal/internal/messages/stuck"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 	"github.com/shoal-project/shoal/peer/csi"
-	"github.com/shoal-project/shoal/peer/internal/obstacles"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -93,7 +93,7 @@ func TestRefusalIsReported(t *testing.T) {
 		{"it is mounted", full, 0, stuck.NoRoom, "peer.dir", func(n *node, v csi.Volume, _ string) error { n.NoteAnswer(v, nil); return nil }},
 		{"the Pod is deleted", full, 0, stuck.NoRoom, "no room for v1", func(_ *node, _ csi.Volume, dir string) error { return os.Remove(dir) }},
 		{"the kubelet stops asking", n, http.StatusForbidden, stuck.ImageRefused, "pullSecret", func(n *node, _ csi.Volume, _ string) error {
-			n.ahead.Add(int64(obstacles.RefusalLasts + 1))
+			n.ahead.Add(int64(nodereport.RefusalLasts + 1))
 			return nil
 		}},
 	} {
@@ -183,7 +183,7 @@ func TestWaitsAreReported(t *testing.T) {
 		return nil
 	})
 	n.Status() // the first notice is due some time after a report
-	n.ahead.Add(int64(obstacles.FirstNotice))
+	n.ahead.Add(int64(nodereport.FirstNotice))
 	const onItsWay = " is on its way to this node: 0 %"
 	expect(wire.Wait{Model: "v1", Message: "v1" + onItsWay}, wire.Wait{Pod: "ns/c", Message: image + onItsWay})
 	release()

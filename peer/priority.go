@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/peer/internal/linkshare"
+	"github.com/shoal-project/shoal/peer/internal/layers"
 )
 
 // priorityInterval is how often a task that waits for more important ones checks again.
@@ -15,7 +15,7 @@ const priorityInterval = 200 * time.Millisecond
 // turns is what the node has found out about its link, and with which leaders.
 type turns struct {
 	leaders map[*task]bool
-	link    linkshare.Trial
+	link    layers.LinkTrial
 }
 
 // awaitPriority waits while t is held.

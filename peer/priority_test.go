@@ -12,15 +12,15 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
-	"github.com/shoal-project/shoal/peer/internal/advice"
-	"github.com/shoal-project/shoal/peer/internal/linkshare"
+	"github.com/shoal-project/shoal/peer/internal/containerd/pullthrough"
+	"github.com/shoal-project/shoal/peer/internal/layers"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/peer/pullthrough"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -56,7 +56,7 @@ func TestIsHeld(t *testing.T) {
 		"the other model is ready":                 {1, 2, StateReady, nil, false},
 		"the other model has failed":               {1, 2, StateFailed, broken, false},
 		"the other model is tried again":           {1, 2, StateResolving, broken, false},
-		"the other model is being repaired":        {1, 2, StateFetching, advice.ErrDamaged, false},
+		"the other model is being repaired":        {1, 2, StateFetching, nodereport.ErrDamaged, false},
 	} {
 		p, all := newTasks(wire.DesiredModel{Name: "own", Priority: c.own}, wire.DesiredModel{Name: "other", Priority: c.other})
 		all[1].setState(c.state, c.err)
@@ -213,7 +213,7 @@ func TestSlowModelLeavesRoom(t *testing.T) {
 	r.DesireModels(r.Desired("preload"), slow)
 	n.reach("preload", StateFetching)
 	for range 2 {
-		n.ahead.Add(int64(linkshare.MinHold / 2))
+		n.ahead.Add(int64(layers.MinHold / 2))
 		n.model("preload") // looks at the clock
 	}
 	n.reach("preload", StateReady)

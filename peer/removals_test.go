@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/peer/csi"
-	"github.com/shoal-project/shoal/peer/internal/advice"
-	"github.com/shoal-project/shoal/peer/internal/imagevolume"
+	"github.com/shoal-project/shoal/peer/internal/containerd/imagevolume"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/peertest"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -70,7 +70,7 @@ func TestChosenAgain(t *testing.T) {
 	n.restart(pushed.Size() * 3 / 2)
 	before := newTask(n.Peer, demand{DesiredModel: v1})
 	before.claim = room.NewClaim(modelImage(pushed), before.loseModel, discard())
-	before.imageVolume.Set(imagevolume.State{Wanted: true, Err: advice.NoCopyError{Missing: pushed.Size()}})
+	before.imageVolume.Set(imagevolume.State{Wanted: true, Err: nodereport.NoCopyError{Missing: pushed.Size()}})
 	before.unwanted.Store(true)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()

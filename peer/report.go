@@ -13,12 +13,12 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/peer/internal/access"
-	"github.com/shoal-project/shoal/peer/internal/advice"
-	"github.com/shoal-project/shoal/peer/internal/imagevolume"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/text/stuck"
+	"github.com/shoal-project/shoal/peer/internal/containerd/imagevolume"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
+	"github.com/shoal-project/shoal/peer/internal/permission"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -161,12 +161,12 @@ func (t *task) progress() (out wire.ModelProgress, err error) {
 	if out.State != StateReady {
 		trouble = t.layers.Trouble()
 	}
-	if errors.Is(err, advice.ErrDamaged) && trouble != nil {
+	if errors.Is(err, nodereport.ErrDamaged) && trouble != nil {
 		err = fmt.Errorf("%w, but: %w", err, trouble)
 	}
 	err = cmp.Or(err, trouble)
 	if err != nil {
-		out.Error, out.NodeFault = err.Error(), advice.IsNodeFault(err)
+		out.Error, out.NodeFault = err.Error(), nodereport.IsNodeFault(err)
 	}
 	noRoomForCopy := addImageVolume(&out, imageVolume, tree)
 	t.markIfStuck(&out, cmp.Or(err, noRoomForCopy), awaitsNetwork)
@@ -206,10 +206,10 @@ func (t *task) markIfStuck(m *wire.ModelProgress, err error, awaitsNetwork bool)
 	p := t.peer
 	sample := stuck.Sample{Verified: m.Bytes, Received: m.RegistryBytes + m.PeerBytes}
 	switch {
-	case errors.Is(err, access.ErrClaimed), t.isRelinking.Load(): // the mirror is reading the layer, or the node its files
+	case errors.Is(err, permission.ErrClaimed), t.isRelinking.Load(): // the mirror is reading the layer, or the node its files
 		sample.Excused = true
 	case err != nil:
-		sample.Cause = stuck.CauseOf(advice.WithReason(err), stuck.Other)
+		sample.Cause = stuck.CauseOf(nodereport.WithReason(err), stuck.Other)
 	case m.Error != "": // containerd does not take the image volume
 		sample.Cause = stuck.Because(stuck.Other, m.Error)
 	case m.State != StateReady:
@@ -225,7 +225,7 @@ func (t *task) markIfStuck(m *wire.ModelProgress, err error, awaitsNetwork bool)
 		*s = stall{}
 		return
 	}
-	if t.claim.LacksRoom() || m.Digest != s.last.Digest || errors.Is(err, advice.ErrDamaged) && m.Bytes < s.last.Bytes {
+	if t.claim.LacksRoom() || m.Digest != s.last.Digest || errors.Is(err, nodereport.ErrDamaged) && m.Bytes < s.last.Bytes {
 		s.watch.Forget()
 	}
 	if cause := s.watch.Observe(sample, p.now()); cause.Reason != "" {

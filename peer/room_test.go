@@ -18,13 +18,13 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
-	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -232,7 +232,7 @@ func TestGiveUp(t *testing.T) {
 	if dir := task.availableAt(); dir != "" {
 		t.Errorf("Pods still get %s", dir)
 	}
-	if err := wait.Receive(t, "the end of the attempt", ended); !errors.Is(err, advice.ErrGivenUp) {
+	if err := wait.Receive(t, "the end of the attempt", ended); !errors.Is(err, nodereport.ErrGivenUp) {
 		t.Error(err)
 	}
 }
@@ -367,7 +367,7 @@ func TestBrokenDisk(t *testing.T) {
 	}
 	r.Desire("v1")
 	n.awaitNodeFault("v1", "repair")
-	if advice.IsNodeFault(errors.New("the registry is down")) || !advice.IsNodeFault(fmt.Errorf("sync: %w", syscall.EROFS)) {
+	if nodereport.IsNodeFault(errors.New("the registry is down")) || !nodereport.IsNodeFault(fmt.Errorf("sync: %w", syscall.EROFS)) {
 		t.Error("a failure of a registry is a node fault, or a read-only disk is not")
 	}
 }

@@ -12,13 +12,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/selection"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/peer/csi"
-	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -221,7 +221,7 @@ func (s *selector) showPart(ctx context.Context, v *volume, spec selection.Spec,
 // lastingFailure returns why waiting for the model makes no sense, or nil.
 func (t *task) lastingFailure() error {
 	if err := t.failure(); err != nil && !registry.Unavailable(err) {
-		return advice.WithReason(err)
+		return nodereport.WithReason(err)
 	}
 	if m, _ := t.progress(); m.Stuck != "" {
 		what, _, _ := strings.Cut(m.Error, ". To do: ")

@@ -9,14 +9,14 @@ import (
 	"github.com/opencontainers/go-digest"
 	orasregistry "oras.land/oras-go/v2/registry"
 
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/oci/signature"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/signature"
-	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
-	"github.com/shoal-project/shoal/peer/internal/obstacles"
-	"github.com/shoal-project/shoal/peer/internal/signed"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
+	"github.com/shoal-project/shoal/peer/internal/permission"
 	"github.com/shoal-project/shoal/peer/transfer"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -45,8 +45,8 @@ func (p *Peer) demandFor(m wire.DesiredModel) demand {
 func (p *Peer) needsSignature(m wire.DesiredModel) bool { return p.demandFor(m).rule.Enforced() }
 
 // checkSignature does what is possible before the download. checkFiles does the rest.
-func (t *task) checkSignature(ctx context.Context, repos transfer.Repositories, img *image.Image) (*signed.Files, error) {
-	files, err := t.peer.verifier.Check(ctx, signed.Request{
+func (t *task) checkSignature(ctx context.Context, repos transfer.Repositories, img *image.Image) (*permission.SignedFiles, error) {
+	files, err := t.peer.verifier.Check(ctx, permission.SignatureRequest{
 		Rule: t.model.rule, Image: img, AskNeighbours: t.gate.AskForSignatures,
 		AskRegistry: func(ctx context.Context, files *model.Image) (signature.Evidence, error) {
 			return transfer.AskUntilAnswered(ctx, repos, func(r *registry.Repository) (signature.Evidence, error) {
@@ -62,7 +62,7 @@ func (t *task) checkSignature(ctx context.Context, repos transfer.Repositories, 
 }
 
 // checkFiles hashes the files for a model.sig. files may be nil.
-func (t *task) checkFiles(ctx context.Context, img *image.Image, files *signed.Files) error {
+func (t *task) checkFiles(ctx context.Context, img *image.Image, files *permission.SignedFiles) error {
 	if files == nil {
 		return nil
 	}
@@ -139,7 +139,7 @@ func (t *task) awaitAvailable(ctx context.Context) bool {
 }
 
 // unsignedMounts returns the mounted volumes that their rule does not accept: it only warns, or it has changed.
-func (p *Peer) unsignedMounts() (all []obstacles.Unsigned) {
+func (p *Peer) unsignedMounts() (all []nodereport.Unsigned) {
 	if p.cfg.Signatures == nil {
 		return nil
 	}
@@ -153,7 +153,7 @@ func (p *Peer) unsignedMounts() (all []obstacles.Unsigned) {
 	p.mu.Unlock()
 	for _, m := range mounts {
 		if err := m.check(p.verifier); err != nil {
-			all = append(all, obstacles.Unsigned{Volume: m.Volume, Why: err})
+			all = append(all, nodereport.Unsigned{Volume: m.Volume, Why: err})
 		}
 	}
 	return all
@@ -167,7 +167,7 @@ type ruledMount struct {
 	task     *task // nil for an inline volume of an earlier run
 }
 
-func (m ruledMount) check(v *signed.Verifier) error {
+func (m ruledMount) check(v *permission.Verifier) error {
 	if m.task != nil {
 		switch last := m.task.signature.Load(); {
 		case last == nil && !m.task.isStuck(): // a check is under way

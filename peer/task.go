@@ -11,18 +11,18 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
+	"github.com/shoal-project/shoal/internal/oci/mirrorclient"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/peer/internal/access"
-	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/peer/internal/containerd/imagevolume"
 	"github.com/shoal-project/shoal/peer/internal/image"
-	"github.com/shoal-project/shoal/peer/internal/imagevolume"
 	"github.com/shoal-project/shoal/peer/internal/layers"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
+	"github.com/shoal-project/shoal/peer/internal/permission"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/vouch"
 	"github.com/shoal-project/shoal/peer/memory"
-	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
 
@@ -53,7 +53,7 @@ type task struct {
 	checker   *repair.Checker
 	keeper    *memory.Keeper
 
-	gate        *access.Gate
+	gate        *permission.Gate
 	claim       *room.Claim
 	layers      layers.Set
 	imageVolume imagevolume.Volume
@@ -84,7 +84,7 @@ func newTask(p *Peer, d demand) *task {
 	}
 	t.imageVolume.Want(d.ImageVolume)
 	t.version.want(d.Digest)
-	t.gate = access.NewGate(access.Config{
+	t.gate = permission.NewGate(permission.Config{
 		Reference: d.Reference, Login: d.login,
 		Registries: &p.cfg.Registries, Neighbours: vouch.Neighbours(p.cfg.Neighbours),
 		Store: p.cfg.Store, Saved: p.saved, Verdicts: p.verdicts,
@@ -113,7 +113,7 @@ func (t *task) run(ctx context.Context) {
 		if ctx.Err() != nil {
 			break
 		}
-		if errors.Is(err, errTagMoved) || errors.Is(err, access.ErrVouched) {
+		if errors.Is(err, errTagMoved) || errors.Is(err, permission.ErrVouched) {
 			t.setState(StateResolving, nil)
 			failures = 0
 			continue
@@ -136,7 +136,7 @@ func (t *task) run(ctx context.Context) {
 }
 
 // attempt fetches the model and keeps it available until ctx ends. It returns earlier only with an error: the model
-// cannot be fetched, its tag has moved (errTagMoved), or it had to make room for others (advice.ErrGivenUp).
+// cannot be fetched, its tag has moved (errTagMoved), or it had to make room for others (nodereport.ErrGivenUp).
 func (t *task) attempt(ctx context.Context) error {
 	trying, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -152,9 +152,9 @@ func (t *task) attempt(ctx context.Context) error {
 		return err
 	case errors.Is(cause, errTagMoved):
 		return errTagMoved
-	case errors.Is(cause, advice.ErrGivenUp):
-		t.setState(StateFailed, advice.ErrGivenUp) // before end: from then on, the store may remove the files
-		return advice.ErrGivenUp
+	case errors.Is(cause, nodereport.ErrGivenUp):
+		t.setState(StateFailed, nodereport.ErrGivenUp) // before end: from then on, the store may remove the files
+		return nodereport.ErrGivenUp
 	}
 	return t.room.HandleFault(ctx, t.claim, err)
 }

@@ -13,13 +13,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/peer/store"
 )
 
 // damage changes a byte of an available file while the registry delivers nothing. It waits until the model is
@@ -35,7 +35,7 @@ func (n *node) damage(name, file string, files map[string][]byte) {
 	})
 	peertest.Flip(n.t, filepath.Join(n.tree(name), filepath.FromSlash(file)), 1_000_000)
 	m := n.reach(name, StateFetching)
-	if !strings.HasPrefix(m.Error, advice.ErrDamaged.Error()) || !strings.Contains(m.Error, file) {
+	if !strings.HasPrefix(m.Error, nodereport.ErrDamaged.Error()) || !strings.Contains(m.Error, file) {
 		n.t.Errorf("during the repair: %+v", m)
 	}
 	if _, err := os.Stat(n.tree(name) + "/"); !errors.Is(err, fs.ErrNotExist) {

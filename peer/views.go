@@ -8,9 +8,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/peer/internal/containerd/imagevolume"
 	"github.com/shoal-project/shoal/peer/internal/image"
-	"github.com/shoal-project/shoal/peer/internal/imagevolume"
-	"github.com/shoal-project/shoal/peer/internal/metrics"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/memory"
@@ -118,13 +118,13 @@ func (p *Peer) availableTrees() []memory.Tree {
 }
 
 // sample returns the state of the node for its metrics.
-func (p *Peer) sample() metrics.Sample {
+func (p *Peer) sample() nodereport.Sample {
 	report := p.Status()
 	states := map[string]int{StateResolving: 0, StateFetching: 0, StateReady: 0, StateFailed: 0}
 	for _, m := range report.Models {
 		states[m.State]++
 	}
-	return metrics.Sample{
+	return nodereport.Sample{
 		Report: report, States: states, LongestWait: p.longestWait(),
 		Unsynced: p.cfg.Store.UnsyncedBytes(), SentOfDrafts: p.cfg.Swarm.SentOfDrafts(),
 	}

@@ -14,15 +14,14 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/hubcache"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/peer/csi"
-	"github.com/shoal-project/shoal/peer/internal/advice"
 	"github.com/shoal-project/shoal/peer/internal/image"
-	"github.com/shoal-project/shoal/peer/internal/obstacles"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/peer/internal/room"
 	"github.com/shoal-project/shoal/peer/internal/state"
-	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -48,10 +47,10 @@ type volume struct {
 	selector *selector // of a volume that shows models by their labels
 	part               // of one of these models
 
-	requested time.Time        // when the first call began
-	waiting   int              // calls that wait for the model
-	lastCall  time.Time        // when the last call ended
-	notice    obstacles.Notice // see podWaits
+	requested time.Time         // when the first call began
+	waiting   int               // calls that wait for the model
+	lastCall  time.Time         // when the last call ended
+	notice    nodereport.Notice // see podWaits
 }
 
 func (v *volume) mountedAt() string { return cmp.Or(v.partOf, v.Target) }
@@ -131,7 +130,7 @@ func (p *Peer) followModel(ctx context.Context, known *volume, v csi.Volume) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if reference != known.reference {
-		known.notice = obstacles.Notice{}
+		known.notice = nodereport.Notice{}
 	}
 	known.Volume, known.reference = v, reference
 }
@@ -210,7 +209,7 @@ func (p *Peer) AwaitVolume(ctx context.Context, target string) (string, error) {
 			}
 			if err := t.failure(); err != nil && !registry.Unavailable(err) {
 				p.metrics.Refusals.Inc()
-				return "", advice.ExplainToUser(asked, reference, err)
+				return "", nodereport.ExplainToUser(asked, reference, err)
 			}
 		}
 		select {
@@ -316,13 +315,13 @@ func (t *task) progressForPods() csi.Progress {
 	now, trouble := t.progress()
 	out := csi.Progress{Bytes: now.Bytes, Total: now.Total}
 	if trouble != nil {
-		out.Trouble = errors.New(advice.ReasonForUser(trouble))
+		out.Trouble = errors.New(nodereport.ReasonForUser(trouble))
 	}
 	return out
 }
 
 // MakeCache shows the folder that AwaitVolume has returned as the cache of a model hub. Package csi calls it.
-func (p *Peer) MakeCache(ctx context.Context, dir, target string, c hubcache.Cache) (string, error) {
+func (p *Peer) MakeCache(ctx context.Context, dir, target string, c clientcache.Cache) (string, error) {
 	manifest := image.ManifestOf(dir)
 	if img := p.imageOfVolume(target, manifest); img != nil {
 		c.Checksums = img.Checksums()
@@ -420,7 +419,7 @@ func (p *Peer) RestoreVolumes(mounted map[string]string) error {
 		errs = append(errs, p.unpinUnused(tree))
 	}
 	err := errors.Join(errs...)
-	if advice.IsNodeFault(err) { // The pins still apply in memory. A peer must start on a full disk, so that it can free space.
+	if nodereport.IsNodeFault(err) { // The pins still apply in memory. A peer must start on a full disk, so that it can free space.
 		p.log.Warn("cannot save for a restart which models Pods have mounted", "error", err)
 		return nil
 	}

@@ -5,10 +5,10 @@ import (
 	"os/exec"
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/internal/transfer/patience"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/traffic/patience"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

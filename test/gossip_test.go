@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
-	"github.com/shoal-project/shoal/internal/transfer/patience"
+	"github.com/shoal-project/shoal/internal/traffic/patience"
 )
 
 // gossipFlags returns the flags of a node that uses gossip on its own address, and should have tag.

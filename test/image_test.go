@@ -13,9 +13,9 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/registry/remote"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/model"
 )
 
 // TestRootOfOtherBytes pushes an image that names the layers of another image, but with the hashes of other bytes. The author of such

@@ -18,10 +18,9 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/certs/nodesettings"
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/testkit/ports"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
-	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -31,7 +30,7 @@ type issuer struct {
 	ca       *certs.Authority
 	down     atomic.Bool
 	expired  atomic.Bool // it issues one more certificate, which has expired, and is down afterwards
-	settings atomic.Pointer[nodesettings.Settings]
+	settings atomic.Pointer[certs.NodeSettings]
 }
 
 // newIssuer starts an issuer. Like the controller of an earlier release, it has no settings at first.
@@ -61,7 +60,7 @@ func (i *issuer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch settings := i.settings.Load(); {
 	case i.down.Load():
 		panic(http.ErrAbortHandler)
-	case r.URL.Path == nodesettings.Path && settings != nil:
+	case r.URL.Path == certs.NodeSettingsPath && settings != nil:
 		_ = json.NewEncoder(w).Encode(settings)
 	case r.URL.Path == certs.CertificatesPath:
 		csr, _ := io.ReadAll(r.Body)
@@ -83,7 +82,7 @@ func (i *issuer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (i *issuer) sendKeys() {
-	i.settings.Store(&nodesettings.Settings{Zone: "east", GossipKeys: [][]byte{i.ca.GossipKey()}})
+	i.settings.Store(&certs.NodeSettings{Zone: "east", GossipKeys: [][]byte{i.ca.GossipKey()}})
 }
 
 func (r *region) hasReady(d *daemon, model string) bool {
@@ -191,7 +190,7 @@ func TestKeysFromIssuer(t *testing.T) {
 		return err == nil
 	})
 
-	i.settings.Store(&nodesettings.Settings{GossipKeys: [][]byte{bytes.Repeat([]byte{1}, 32)}})
+	i.settings.Store(&certs.NodeSettings{GossipKeys: [][]byte{bytes.Repeat([]byte{1}, 32)}})
 	third := r.addNode(append([]string{"--gossip", "127.0.0.4:0", "--join", taken.Addr().String()}, i.flags...)...)
 	r.until("the running nodes use the key that a new node gets", func() bool {
 		return strings.Contains(r.get(third, "/metrics"), "\nshoal_gossip_peers 3\n") && r.metric(second, "shoal_gossip_peers") == 3

@@ -13,9 +13,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
-	"github.com/shoal-project/shoal/model"
 )
 
 // makeModel writes a model of 18 MiB to a folder, or of 63 MiB in make test-long. b.safetensors has

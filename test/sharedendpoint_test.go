@@ -23,7 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/tlstest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/internal/transfer/patience"
+	"github.com/shoal-project/shoal/internal/traffic/patience"
 )
 
 // farm is the real program as a shared endpoint with TLS, and a hub with the model acme/big.

@@ -14,9 +14,9 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote"
 
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
-	"github.com/shoal-project/shoal/model"
 )
 
 func writeFile(t *testing.T, name string, b []byte) {

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
 )
 
 // TestTagNamesOneVersion: a tag moves after the desired set was sent. Nodes that start late or again get the same

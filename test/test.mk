@@ -111,7 +111,7 @@ PAGE_TEST = $(BROWSER_ENV) $(if $(STRICT),go run ./test/noskip test-page,go test
 test-page: bin/shoal tools browser #: test the web page in Chromium
 	@$(RUN_ALL) -- test-page/types test-page/simulated test-page/clusters
 test-page/types:
-	tsc --noEmit --allowJs --checkJs --strict --target es2022 --module es2022 cmd/shoal/internal/page/files/page.js
+	tsc --noEmit --allowJs --checkJs --strict --target es2022 --module es2022 cmd/shoal/internal/dashboard/files/page.js
 test-page/simulated:
 	$(PAGE_TEST) ./test/page $(ARGS)
 test-page/clusters:
@@ -364,7 +364,7 @@ $(PLATFORM_TOOLS)/containerd/%/installed:
 # make test-pulls CONTAINERD_RELEASES= ARGS="-run TestPrivateImages -v"
 test-pulls: bin/shoal bin/test-disk tools $(OLDER_CONTAINERDS:%=%/installed) #: test pulls with real containerd programs
 	$(WITH_SHOAL) SHOAL_TOOLS=$(CURDIR)/$(TOOLS) SHOAL_CONTAINERDS=$(subst $() ,:,$(OLDER_CONTAINERDS:%=$(CURDIR)/%/bin/containerd)) \
-	  SHOAL_TEST_DISK=$(CURDIR)/bin/test-disk $(PLATFORM_TEST) -timeout 90m -parallel 6 -count 1 ./test/pulls ./peer/internal/snapshots $(ARGS)
+	  SHOAL_TEST_DISK=$(CURDIR)/bin/test-disk $(PLATFORM_TEST) -timeout 90m -parallel 6 -count 1 ./test/pulls ./peer/internal/containerd/snapshots $(ARGS)
 
 # Two of these pulls, for .ci/run. Needs root.
 .PHONY: test-one-pull

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 )
 
 // If the registry or the mirror does not answer, containerd gets an error for a manifest, and asks the registry itself. The second

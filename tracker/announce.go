@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/shoal-project/shoal/internal/bitmap"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/tracker/lease"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

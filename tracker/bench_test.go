@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/bitmap"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

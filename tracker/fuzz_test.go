@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"testing"
 
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 

@@ -15,9 +15,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
-	"github.com/shoal-project/shoal/model"
 )
 
 // The hidden commands in this file are programs that the benchmark runs on its hosts, in addition to shoal itself.

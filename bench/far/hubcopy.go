@@ -10,7 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/internal/model/publish"
 )
 
 // hubCopy returns a way that runs hubCopyCommand with some flags.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/internal/transfer/nodespeed"
+	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
 )
 
 // This file measures a node with a slow disk, and a model of twice the limit for dirty pages. The mirror

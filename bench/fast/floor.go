@@ -21,7 +21,7 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/sample"
-	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
+	"github.com/shoal-project/shoal/internal/traffic/tlsbatch"
 )
 
 // This file measures the floor: the work that no node can avoid. That is to receive each byte by TLS, to hash it once

@@ -15,7 +15,7 @@ import (
 	"github.com/docker/go-units"
 
 	"github.com/shoal-project/shoal/bench/internal/results"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/testbed"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/internal/testkit/testbed/regiontest"

@@ -3,8 +3,8 @@ package main
 import (
 	"slices"
 
-	"github.com/shoal-project/shoal/internal/transfer/ranges"
-	"github.com/shoal-project/shoal/swarm"
+	"github.com/shoal-project/shoal/internal/traffic/ranges"
+	"github.com/shoal-project/shoal/peer/swarm"
 )
 
 // request is the request for a block.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/transfer/ranges"
-	"github.com/shoal-project/shoal/swarm"
+	"github.com/shoal-project/shoal/internal/traffic/ranges"
+	"github.com/shoal-project/shoal/peer/swarm"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -3,7 +3,7 @@ package main
 import (
 	"slices"
 
-	"github.com/shoal-project/shoal/internal/transfer/ranges"
+	"github.com/shoal-project/shoal/internal/traffic/ranges"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -1,8 +1,8 @@
 package main
 
 import (
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/swarm"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/peer/swarm"
 )
 
 // layer is a blob and its swarm.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/transfer/ranges"
+	"github.com/shoal-project/shoal/internal/traffic/ranges"
 )
 
 // node is a machine that wants the model.

@@ -4,7 +4,7 @@ import (
 	"math/bits"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/transfer/ranges"
+	"github.com/shoal-project/shoal/internal/traffic/ranges"
 )
 
 // This file simulates how a node that is not slow requests ranges from its neighbours, like offers.nextPlan in package swarm.

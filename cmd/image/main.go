@@ -15,7 +15,7 @@ import (
 	"oras.land/oras-go/v2/content/oci"
 
 	"github.com/shoal-project/shoal/charts"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 )
 
 // name returns the name of the image in an archive. push can give it another name in the registry.

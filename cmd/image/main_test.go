@@ -21,8 +21,8 @@ import (
 	"oras.land/oras-go/v2/content/oci"
 
 	"github.com/shoal-project/shoal/charts"
-	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 

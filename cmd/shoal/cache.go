@@ -17,14 +17,14 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/cmd/shoal/images"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/cachesave"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/distribution"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/firstobject"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
-	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/images"
 	"github.com/shoal-project/shoal/internal/compilecache"
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
-	"github.com/shoal-project/shoal/internal/terminal/table"
+	"github.com/shoal-project/shoal/internal/text/table"
 )
 
 const cacheSaveHelp = `Save the compile caches of a ready Pod as a new version. Pods with the annotation shoal.dev/cache then start with a copy, if
@@ -64,7 +64,7 @@ func cacheSaveCommand() *cobra.Command {
 		Long:  cacheSaveHelp,
 		Example: `  shoal cache save vllm-6d4b75cb6d-x7k2p
   shoal cache save server-0 --name kernels --folder /opt/engine/build`,
-		Args: usage.Args("POD"),
+		Args: cli.Args("POD"),
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, args[0]) },
 	}
 	f.kube.register(cmd)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 	"github.com/shoal-project/shoal/internal/certs"
 )
 
@@ -24,7 +24,7 @@ cluster, the controller issues the certificates.`,
 	cmd.AddCommand(&cobra.Command{
 		Use:   "init CA-DIR",
 		Short: "Create a certificate authority",
-		Args:  usage.Args("CA-DIR"),
+		Args:  cli.Args("CA-DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := certs.CreateCA(args[0]); err != nil {
 				return err
@@ -36,7 +36,7 @@ cluster, the controller issues the certificates.`,
 		Use:     "issue CA-DIR DIR ROLE",
 		Short:   "Issue a certificate for a role: node/NAME, mirror, tracker, controller, registry or client",
 		Example: "  shoal certs issue ca certs/node-1 node/node-1",
-		Args:    usage.Args("CA-DIR", "DIR", "ROLE"),
+		Args:    cli.Args("CA-DIR", "DIR", "ROLE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := certs.ParseIdentity(args[2])
 			if err != nil {

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/fleet"
 	"github.com/shoal-project/shoal/controller/clusters"
-	"github.com/shoal-project/shoal/controller/fleet"
 )
 
 func clusterCommand() *cobra.Command {
@@ -83,7 +83,7 @@ That also changes the address, region or labels. What you do not give stays unch
 has the new one.`,
 		Example: `  shoal cluster add beijing-1 --context beijing-1 --hub-context hub --region cn-beijing
   shoal cluster add beijing-1 --context beijing-1 --hub-context hub --server https://10.0.0.5:6443 --labels env=production`,
-		Args: usage.Args("NAME"),
+		Args: cli.Args("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			e.Name = args[0]
 			hub, err := f.open(cmd.Context(), cmd.ErrOrStderr())
@@ -157,7 +157,7 @@ refuses to continue while there are any. With --force it continues, and the mode
 
 After a hub has moved to a fleet engine, the command deletes only the credentials that the hub no longer uses.`,
 		Example: "  shoal cluster remove beijing-1 --context beijing-1 --hub-context hub",
-		Args:    usage.Args("NAME"),
+		Args:    cli.Args("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx, name, stderr := cmd.Context(), args[0], cmd.ErrOrStderr()
 			hub, err := f.open(ctx, stderr)

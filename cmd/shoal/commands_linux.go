@@ -3,20 +3,16 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/controllercmd"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/components"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/forwarder"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/hubendpoint"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/mirrorcmd"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/peercmd"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/registrycmd"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/trackercmd"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/podendpoint"
 )
 
 // linuxCommands returns the commands that need Linux, because they use its page cache, cgroups or mounts.
 func linuxCommands() []*cobra.Command {
 	return []*cobra.Command{
-		mirrorcmd.Command(), trackercmd.Command(), peercmd.Command(), controllercmd.Command(), registrycmd.Command(),
+		components.MirrorCommand(), components.TrackerCommand(), components.PeerCommand(), components.ControllerCommand(), components.RegistryCommand(),
 		memoryCommand(), demoCommand(), warmCommand(), residencyCommand(),
-		controllercmd.PackJobCommand(), controllercmd.PlaceholderCommand(), hubendpoint.Command(), forwarder.Command(),
+		components.PackJobCommand(), components.PlaceholderCommand(), podendpoint.Command(), forwarder.Command(),
 	}
 }

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/page"
-	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/dashboard"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/distribution"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
 )
 
@@ -53,7 +53,7 @@ need the ClusterRole shoal-viewer. Without Kubernetes, give --tracker and --cert
 }
 
 func (f *dashboardFlags) run(ctx context.Context, out, warnings io.Writer) (err error) {
-	cfg := page.Config{Listen: f.listen}
+	cfg := dashboard.Config{Listen: f.listen}
 	switch hasIdentity := f.tracker.certs != "" || f.tracker.plaintext; {
 	case hasIdentity != (f.tracker.tracker != ""):
 		return errors.New("give --tracker together with --certs or --plaintext")
@@ -63,18 +63,18 @@ func (f *dashboardFlags) run(ctx context.Context, out, warnings io.Writer) (err 
 			return err
 		}
 		defer track.Close()
-		cfg.Title, cfg.Read = f.tracker.tracker, page.FromTracker(track)
+		cfg.Title, cfg.Read = f.tracker.tracker, dashboard.FromTracker(track)
 	default:
 		distributions, nodes, err := f.kube.connect(warnings)
 		if err != nil {
 			return err
 		}
-		cfg.Title, cfg.Read = f.kube.contextName(), page.FromCluster(distributions, nodes)
+		cfg.Title, cfg.Read = f.kube.contextName(), dashboard.FromCluster(distributions, nodes)
 		if first := cfg.Read(ctx); first.DistributionsErr != nil && first.FleetErr != nil {
 			return fmt.Errorf("there is nothing to show:\n  %w\n  %w", first.DistributionsErr, first.FleetErr)
 		}
 	}
-	p, err := page.Listen(ctx, cfg)
+	p, err := dashboard.Listen(ctx, cfg)
 	if err != nil {
 		return err
 	}

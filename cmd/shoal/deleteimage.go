@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 )
 
 const deleteImageHelp = `Delete an image that the built-in registry has retained after the deletion of its ModelDistribution. shoal status lists
@@ -24,7 +24,7 @@ func deleteImageCommand() *cobra.Command {
 		Short:   "Delete a retained image from the built-in registry",
 		Long:    deleteImageHelp,
 		Example: "  shoal delete-image team-a/chat:v1",
-		Args:    usage.Between(1, "IMAGE"),
+		Args:    cli.Between(1, "IMAGE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := kube.distributions(cmd.ErrOrStderr())
 			if err != nil {

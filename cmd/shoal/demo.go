@@ -5,15 +5,15 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/demo"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/flagvalue"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/demo"
 )
 
 func demoCommand() *cobra.Command {
 	var (
 		cfg       demo.Config
-		modelSize flagvalue.Size = 512 << 20
-		uplink    flagvalue.Size = 200 << 20
+		modelSize cli.Size = 512 << 20
+		uplink    cli.Size = 200 << 20
 	)
 	cmd := &cobra.Command{
 		Use:   "demo",

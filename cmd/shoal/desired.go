@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/tracker/client"
@@ -45,7 +45,7 @@ again. The command asks the registry with the credentials of "docker login". If 
     tier: Memory                       # also keep it in the page cache; default: Disk
   registries: [registry.example.com]   # that mirrors can read in addition to their --upstream`,
 		Example: "  shoal desired models.yaml --tracker https://tracker:7070 --certs certs/controller",
-		Args:    usage.Between(0, "FILE"),
+		Args:    cli.Between(0, "FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			track, err := f.connect()
 			if err != nil {

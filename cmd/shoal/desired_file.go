@@ -5,7 +5,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/userinput"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

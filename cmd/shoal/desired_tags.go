@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoal-project/shoal/cmd/shoal/images"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/images"
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

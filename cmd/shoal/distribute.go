@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/cmd/shoal/images"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/distribution"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/firstobject"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
-	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/images"
 	"github.com/shoal-project/shoal/controller/registries"
 )
 
@@ -52,7 +52,7 @@ func distributeCommand() *cobra.Command {
   shoal distribute ./my-model --version v2 --preload
   shoal distribute ./checkpoint-500 --model-name sft --version step-500 --label run=sft --keep 3
   shoal distribute modelscope://Qwen/Qwen3-8B --print > qwen3-8b.yaml`,
-		Args: usage.Args("SOURCE"),
+		Args: cli.Args("SOURCE"),
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, args[0]) },
 	}
 	f.kube.register(cmd)

@@ -5,8 +5,8 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/distribution"
-	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/distribution"
+	"github.com/shoal-project/shoal/internal/model/publish"
 )
 
 // checkUpload returns an error if source cannot become the model of md. A version that is packed

@@ -8,9 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/flagvalue"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
-	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/distribution"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
@@ -80,7 +79,7 @@ The exit code is 1 if something prevents the distribution.`,
 			if err != nil {
 				return err
 			}
-			if opts.Reach, err = flagvalue.ParseReach(reach); err != nil {
+			if opts.Reach, err = cli.ParseReach(reach); err != nil {
 				return err
 			}
 			opts.Stdin, opts.Out = cmd.InOrStdin(), cmd.OutOrStdout()
@@ -91,7 +90,7 @@ The exit code is 1 if something prevents the distribution.`,
 	fl := cmd.Flags()
 	fl.StringVarP(&opts.File, "file", "f", "", "file with ModelDistributions; - reads stdin")
 	fl.BoolVar(&opts.Force, "force-conflicts", false, "plan for an apply with --force-conflicts")
-	fl.StringArrayVar(&reach, "reach", nil, flagvalue.ReachHelp)
+	fl.StringArrayVar(&reach, "reach", nil, cli.ReachHelp)
 	fl.StringVar(&opts.ShoalNamespace, "shoal-namespace", "shoal-system", "namespace of Shoal, which has the regions of the hub and its clusters")
 	fl.StringVar(&opts.HubRegion, "hub-region", "", "plan for a hub in this region (default: the hub's Helm value cluster.region)")
 	fl.BoolVar(&opts.JSON, "json", false, "print one JSON object")
@@ -127,7 +126,7 @@ the whole page again after each change; otherwise only changed lines are printed
   shoal status hf://Qwen/Qwen3-8B --watch
   shoal status qwen3-8b-v1 --nodes
   shoal status node/gpu-7`,
-		Args: usage.Between(0, "NAME"),
+		Args: cli.Between(0, "NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			what, err := parseTarget(args)
 			switch {
@@ -181,7 +180,7 @@ server's own time until it is ready. This needs the rights to get the Pod and to
 
 With node/NAME, show the models and problems of a node, as shoal status does.`,
 		Example: "  shoal explain qwen3-8b-v1\n  shoal explain pod/vllm-0",
-		Args:    usage.Between(1, "NAME or pod/NAME", "POD"),
+		Args:    cli.Between(1, "NAME or pod/NAME", "POD"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			what, err := parseTarget(args)
 			if err != nil {

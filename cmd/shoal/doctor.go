@@ -8,13 +8,13 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/distribution"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/doctor"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/release"
-	"github.com/shoal-project/shoal/controller/distribution"
 	"github.com/shoal-project/shoal/internal/kube/extrameta"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/terminal/table"
-	"github.com/shoal-project/shoal/internal/userinput"
+	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 type doctorFlags struct {
@@ -84,7 +84,7 @@ func (f *doctorFlags) run(cmd *cobra.Command) error {
 }
 
 func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) {
-	cfg = doctor.Config{Namespace: f.kube.shoalNamespace, Version: release.This().Version, Progress: cmd.ErrOrStderr()}
+	cfg = doctor.Config{Namespace: f.kube.shoalNamespace, Version: cli.ThisRelease().Version, Progress: cmd.ErrOrStderr()}
 	switch {
 	case f.probeNodes < 1 || f.probeNodes > 100:
 		return cfg, errors.New("--probe-nodes: want 1 to 100")

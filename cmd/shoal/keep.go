@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 )
 
 const keepHelp = `Keep a model that Pods name in the annotation shoal.dev/use for good. Shoal then never frees its image and its claim, and
@@ -27,7 +27,7 @@ func keepCommand() *cobra.Command {
 		Short:   "Keep a model that Pods name, or a checkpoint, for good",
 		Long:    keepHelp,
 		Example: "  shoal keep hf://Qwen/Qwen3-8B -n team-a",
-		Args:    usage.AtLeast("MODEL"),
+		Args:    cli.AtLeast("MODEL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := kube.distributions(cmd.ErrOrStderr())
 			if err != nil {

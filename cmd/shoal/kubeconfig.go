@@ -11,10 +11,10 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	orasregistry "oras.land/oras-go/v2/registry"
 
-	"github.com/shoal-project/shoal/cmd/shoal/images"
-	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/distribution"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/images"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/kube/apiproxy"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // kubeFlags choose a cluster and a namespace. They have the names and the meaning of kubectl's flags.
@@ -67,7 +67,7 @@ func (f *kubeFlags) load(warnings io.Writer) (config *rest.Config, namespace str
 	}
 	config.WarningHandler = rest.NewWarningWriter(warnings, rest.WarningWriterOptions{Deduplicate: true})
 	namespace, _, err = loader.Namespace()
-	return apiproxy.Follow(config), namespace, err
+	return kube.FollowProxyRule(config), namespace, err
 }
 
 // distributions returns a client for the ModelDistributions of the cluster.

@@ -38,9 +38,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/charts"
-	"github.com/shoal-project/shoal/cmd/shoal/images"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/release"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/images"
 	"github.com/shoal-project/shoal/internal/egress"
 )
 
@@ -76,7 +75,7 @@ func root() *cobra.Command {
 		SilenceUsage:  true,
 		Version:       charts.Version(),
 	}
-	cmd.SetVersionTemplate(release.This().String() + "\n")
+	cmd.SetVersionTemplate(cli.ThisRelease().String() + "\n")
 	cmd.AddCommand(images.Commands(builtInFlags)...)
 	cmd.AddCommand(distributeCommand(), refreshCommand(), pinCommand(), signCommand(), cacheCommand(), migrateCommand())
 	cmd.AddCommand(deleteImageCommand(), keepCommand())
@@ -84,7 +83,7 @@ func root() *cobra.Command {
 	cmd.AddCommand(certsCommand(), desiredCommand(), planCommand(), applyCommand(), statusCommand(), explainCommand(), clusterCommand(), uninstallCommand(), versionCommand())
 	cmd.AddCommand(linuxCommands()...)
 	groupCommands(cmd)
-	usage.Walk(cmd, usage.AddOutput)
-	usage.Walk(cmd, addCompletions)
+	cli.Walk(cmd, cli.AddOutput)
+	cli.Walk(cmd, addCompletions)
 	return cmd
 }

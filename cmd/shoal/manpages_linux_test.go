@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/shoal-project/shoal/charts"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 )
 
 var manFolder = flag.String("man", "", "keep the man pages in this folder, for a release")
@@ -22,7 +22,7 @@ var manFolder = flag.String("man", "", "keep the man pages in this folder, for a
 func TestManPages(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", "/CACHE")
 	dir, top := cmp.Or(*manFolder, t.TempDir()), root()
-	usage.Walk(top, func(cmd *cobra.Command) {
+	cli.Walk(top, func(cmd *cobra.Command) {
 		cmd.DisableAutoGenTag = true
 		cmd.Long = "```\n" + cmp.Or(cmd.Long, cmd.Short) + "\n```" // the help is no Markdown
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { f.DefValue = strings.Replace(f.DefValue, "/CACHE/", "~/.cache/", 1) })

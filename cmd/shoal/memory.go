@@ -12,10 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/flagvalue"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
-	"github.com/shoal-project/shoal/internal/terminal/progress"
-	"github.com/shoal-project/shoal/internal/terminal/table"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
+	"github.com/shoal-project/shoal/internal/text/progress"
+	"github.com/shoal-project/shoal/internal/text/table"
 	"github.com/shoal-project/shoal/peer/memory"
 )
 
@@ -31,8 +30,8 @@ func memoryCommand() *cobra.Command {
 func memoryLoadCommand() *cobra.Command {
 	var (
 		cfg     memory.Config
-		budget  flagvalue.Size
-		reserve flagvalue.Size = flagvalue.GiB
+		budget  cli.Size
+		reserve cli.Size = cli.GiB
 		asJSON  bool
 	)
 	cmd := &cobra.Command{
@@ -42,7 +41,7 @@ func memoryLoadCommand() *cobra.Command {
 command does not read parts that are already there. It stops at --budget, or when less than --reserve of the memory would be
 available to other processes.`,
 		Example: "  shoal memory load /var/lib/shoal/models/by-name/qwen3-8b --budget 64GiB",
-		Args:    usage.Args("DIR"),
+		Args:    cli.Args("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			before, err := memory.Measure(cmd.Context(), args[0])
 			if err != nil {
@@ -93,7 +92,7 @@ func memoryShowCommand() *cobra.Command {
 		Short:   "Show how much of each file is in memory (the page cache)",
 		Long:    "Measure how much of each file below DIR is in the kernel's page cache. A file with several names counts once.",
 		Example: "  shoal memory show /var/lib/shoal/models/by-name/qwen3-8b",
-		Args:    usage.Args("DIR"),
+		Args:    cli.Args("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			files, err := memory.Measure(cmd.Context(), args[0])
 			if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/dynamic"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/migrate"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 )
 
 const migrateHelp = `Print a ModelDistribution for the model of a Deployment or StatefulSet, and the workload as it mounts the model's claim.
@@ -40,7 +40,7 @@ func migrateCommand() *cobra.Command {
 		Example: `  shoal migrate deployment/vllm > vllm-with-shoal.yaml
   shoal migrate -f sglang.yaml --preload
   shoal migrate deployment/vllm --clusters hangzhou,beijing --part workload | kubectl --context karmada apply -f -`,
-		Args: usage.Between(0, "KIND/NAME"),
+		Args: cli.Between(0, "KIND/NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f.Workload = cmp.Or(args...)
 			return f.run(cmd)

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 )
 
 const pinHelp = `Print a ModelDistribution with the commit that was packed in place of its branch, or with the digest of its source
@@ -19,7 +19,7 @@ func pinCommand() *cobra.Command {
 		Short:   "Print a ModelDistribution that names the packed commit",
 		Long:    pinHelp,
 		Example: "  shoal pin qwen3-8b-v1 > qwen3-8b-v1.yaml",
-		Args:    usage.Args("NAME"),
+		Args:    cli.Args("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := kube.distributions(cmd.ErrOrStderr())
 			if err != nil {

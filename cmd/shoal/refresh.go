@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 )
 
 const refreshHelp = `Move a model that Pods name in the annotation shoal.dev/use to the new commit of its branch. A folder in a bucket and
@@ -29,7 +29,7 @@ func refreshCommand() *cobra.Command {
 		Short:   "Move a model that Pods name to the new commit of its branch",
 		Long:    refreshHelp,
 		Example: "  shoal refresh hf://Qwen/Qwen3-8B -n team-a",
-		Args:    usage.AtLeast("SOURCE or NAME"),
+		Args:    cli.AtLeast("SOURCE or NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := kube.distributions(cmd.ErrOrStderr())
 			if err != nil {

@@ -5,9 +5,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/images"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
-	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/distribution"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/images"
 )
 
 const signHelp = `Sign the image of a ModelDistribution. The command shows the model and its digest, and runs "cosign sign"
@@ -34,7 +34,7 @@ func signCommand() *cobra.Command {
 				return nil
 			}
 			if len(args) == 0 || cmd.ArgsLenAtDash() == 0 {
-				return usage.Args("NAME")(cmd, nil)
+				return cli.Args("NAME")(cmd, nil)
 			}
 			return errors.New("give the name of one ModelDistribution, and the flags of cosign after --")
 		},

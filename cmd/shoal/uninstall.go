@@ -10,7 +10,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/uninstall"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/uninstall"
 )
 
 func uninstallCommand() *cobra.Command {

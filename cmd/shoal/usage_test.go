@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 )
 
 func runRoot(t *testing.T, args ...string) (string, error) {
@@ -30,7 +30,7 @@ func runRoot(t *testing.T, args ...string) (string, error) {
 
 func TestMissingArgumentIsNamed(t *testing.T) {
 	firstArgument, checked := regexp.MustCompile(`^\S+ ([A-Z][A-Z-]+)`), 0
-	usage.Walk(root(), func(cmd *cobra.Command) {
+	cli.Walk(root(), func(cmd *cobra.Command) {
 		found := firstArgument.FindStringSubmatch(cmd.Use)
 		if found == nil || cmd.Hidden {
 			return
@@ -46,7 +46,7 @@ func TestMissingArgumentIsNamed(t *testing.T) {
 }
 
 func TestOutputJSON(t *testing.T) {
-	usage.Walk(root(), func(cmd *cobra.Command) {
+	cli.Walk(root(), func(cmd *cobra.Command) {
 		if asJSON := cmd.Flags().Lookup("json"); asJSON != nil {
 			if err := cmd.ParseFlags([]string{"-o", "json"}); err != nil || asJSON.Value.String() != "true" {
 				t.Errorf("%s: %v", cmd.CommandPath(), err)

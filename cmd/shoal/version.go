@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/shoal-project/shoal/cmd/shoal/internal/release"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 )
 
 func versionCommand() *cobra.Command {
@@ -17,9 +17,9 @@ func versionCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if asJSON {
-				return json.NewEncoder(cmd.OutOrStdout()).Encode(release.This())
+				return json.NewEncoder(cmd.OutOrStdout()).Encode(cli.ThisRelease())
 			}
-			_, err := fmt.Fprintln(cmd.OutOrStdout(), release.This())
+			_, err := fmt.Fprintln(cmd.OutOrStdout(), cli.ThisRelease())
 			return err
 		},
 	}

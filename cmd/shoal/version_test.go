@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/charts"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/release"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 )
 
 func TestVersion(t *testing.T) {
@@ -22,14 +22,14 @@ func TestVersion(t *testing.T) {
 		}
 		return out.String()
 	}
-	want := "shoal " + charts.Version() + " (" + runtime.Version() + ", " + runtime.GOOS + "/" + runtime.GOARCH + "), revision " + release.This().Revision + "\n"
+	want := "shoal " + charts.Version() + " (" + runtime.Version() + ", " + runtime.GOOS + "/" + runtime.GOARCH + "), revision " + cli.ThisRelease().Revision + "\n"
 	for _, arg := range []string{"version", "--version"} {
 		if got := said(arg); got != want {
 			t.Errorf("shoal %s prints %q, want %q", arg, got, want)
 		}
 	}
-	var v release.Release
-	if err := json.Unmarshal([]byte(said("version", "--json")), &v); err != nil || v != release.This() {
+	var v cli.Release
+	if err := json.Unmarshal([]byte(said("version", "--json")), &v); err != nil || v != cli.ThisRelease() {
 		t.Errorf("shoal version --json prints %+v, %v", v, err)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/shoal-project/shoal/controller/podtoken"
+	"github.com/shoal-project/shoal/controller/internal/podtoken"
 	"github.com/shoal-project/shoal/internal/certs"
 )
 

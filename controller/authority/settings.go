@@ -10,13 +10,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/certs/nodesettings"
 )
 
 // maxRefresh is how often a peer asks for its settings. With 5,000 nodes, that makes three requests a second.
 const maxRefresh = 30 * time.Minute
 
-// ServeSettings answers a peer (GET nodesettings.Path) with a few fields of its Node, and the keys of the gossip. It admits
+// ServeSettings answers a peer (GET certs.NodeSettingsPath) with a few fields of its Node, and the keys of the gossip. It admits
 // the Pods that can get the certificate of a node.
 func (a *Authority) ServeSettings(w http.ResponseWriter, r *http.Request) {
 	pod, ok := a.admitPod(w, r)
@@ -40,7 +39,7 @@ func (a *Authority) ServeSettings(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(nodesettings.Settings{ // an error means that the Pod is gone
+	_ = json.NewEncoder(w).Encode(certs.NodeSettings{ // an error means that the Pod is gone
 		Zone:              node.Labels[corev1.LabelTopologyZone],
 		AllocatableMemory: allocatableMemory(node),
 		KubeletPort:       node.Status.DaemonEndpoints.KubeletEndpoint.Port,

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/shoal-project/shoal/internal/kube/helmrelease"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // An object with the ID of another hub may come from the backup of a lost cluster, or from a hub
@@ -14,7 +14,7 @@ import (
 // takeover is what a hub needs to word the command that gives it the objects of a lost hub. The
 // zero value has the names of the manual, for a relay, which does not know the hub's installation.
 type takeover struct {
-	release helmrelease.Release
+	release kube.HelmRelease
 	// relabelTo is the ID of a hub that serves only its own cluster. The value hub.id has no effect there.
 	relabelTo string
 }
@@ -23,7 +23,7 @@ func newTakeover(cfg Config) takeover {
 	if cfg.OnlyOwn {
 		return takeover{relabelTo: cfg.ID}
 	}
-	return takeover{release: helmrelease.Release{
+	return takeover{release: kube.HelmRelease{
 		Name: cfg.Release, Namespace: cmp.Or(cfg.ReleaseNamespace, cfg.Namespace), Subchart: cfg.Subchart,
 	}}
 }

@@ -8,7 +8,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/internal/kube/gitopstest"
+	"github.com/shoal-project/shoal/internal/testkit/gitopstest"
 )
 
 // TestVerdictsOfTools: what Helm, Flux and Argo CD say about a ModelDelivery.

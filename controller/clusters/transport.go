@@ -21,7 +21,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 
-	"github.com/shoal-project/shoal/internal/kube/apiproxy"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // host returns the host and port of an API server's URL.
@@ -48,7 +48,7 @@ func newTransport(cfg *rest.Config, shared bool) (*transport, error) {
 		wrapped, err := rest.TransportFor(cfg)
 		return &transport{roundTripper: wrapped, close: func() { utilnet.CloseIdleConnectionsFor(wrapped) }}, err
 	}
-	cfg = apiproxy.Follow(cfg)
+	cfg = kube.FollowProxyRule(cfg)
 	trust, err := rest.TLSConfigFor(cfg)
 	if err != nil {
 		return nil, err

@@ -16,9 +16,8 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
-	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -163,7 +162,7 @@ func (h *reconciler) imagesOfLater(ctx context.Context) (all []imageInUse, _ err
 // may, unless a person's copy needs the image. Others may replace an image of freeLater, if they take its claims over or
 // if its Pods have ended. A retained image has rules of its own.
 func (h *reconciler) inheritsTag(ctx context.Context, md *v1alpha1.ModelDistribution) (bool, error) {
-	name := retained.ImageName(md)
+	name := registries.RetainedImageName(md)
 	kept, err := h.retainedAs(ctx, h.apiServer, name)
 	if err != nil {
 		return false, err
@@ -183,7 +182,7 @@ func (h *reconciler) inheritsTag(ctx context.Context, md *v1alpha1.ModelDistribu
 	later, err := h.imagesOfLater(ctx)
 	return slices.ContainsFunc(later, func(image imageInUse) bool {
 		deleted := &image.Object
-		if retained.ImageName(deleted) != name || deleted.Status.Digest != tagged {
+		if registries.RetainedImageName(deleted) != name || deleted.Status.Digest != tagged {
 			return false
 		}
 		takesClaimsOver := deleted.Name == md.Name

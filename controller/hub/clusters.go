@@ -25,7 +25,7 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/cloud"
-	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 // inventory is what a reconciliation needs of a *clusters.Inventory.
@@ -119,11 +119,11 @@ func describeForReplica(md *v1alpha1.ModelDistribution) map[string]string {
 }
 
 // modelHubOf returns the source of md, or nil if that is no model hub.
-func modelHubOf(md *v1alpha1.ModelDistribution) (hubcache.Hub, *v1alpha1.HuggingFaceSource) {
+func modelHubOf(md *v1alpha1.ModelDistribution) (clientcache.Hub, *v1alpha1.HuggingFaceSource) {
 	if s := md.Spec.ModelSource.ModelScope; s != nil {
-		return hubcache.ModelScope, (*v1alpha1.HuggingFaceSource)(s)
+		return clientcache.ModelScope, (*v1alpha1.HuggingFaceSource)(s)
 	}
-	return hubcache.HuggingFace, md.Spec.ModelSource.HuggingFace
+	return clientcache.HuggingFace, md.Spec.ModelSource.HuggingFace
 }
 
 // repositoryOf returns the value of SourceAnnotation. Once md is packed, its hub and model cannot change, but its endpoint
@@ -144,7 +144,7 @@ func hubRevisions(md *v1alpha1.ModelDistribution) (commit string, asked v1alpha1
 	case s.ModelScope != nil:
 		asked = s.ModelScope.Revision
 	}
-	if hubcache.IsCommit(md.Status.Revision) {
+	if clientcache.IsCommit(md.Status.Revision) {
 		commit = md.Status.Revision
 	}
 	return commit, asked

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/internal/messages/tenant"
+	"github.com/shoal-project/shoal/internal/text/tenant"
 )
 
 // This file words the errors of ModelDistributions in namespaces that hub.secretNamespaces leaves out, or that have

@@ -10,13 +10,13 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/internal/relay"
-	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/record"
+	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
-	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/model/draft"
 )
 
 // A draft lets nodes fetch a model from its source while it is packed (ADR 53):
@@ -87,7 +87,7 @@ func (h *reconciler) knowsRecord(ctx context.Context, md *v1alpha1.ModelDistribu
 	if mayBeStarting := b.run == "" && !b.lost && !b.storage.NodeAway; mayBeStarting {
 		return false
 	}
-	images, err := h.retainedAs(ctx, h.client, retained.ImageName(md))
+	images, err := h.retainedAs(ctx, h.client, registries.RetainedImageName(md))
 	return md.Status.Recorded != nil || record.Annotated(md) != nil || err == nil && len(images) == 0
 }
 

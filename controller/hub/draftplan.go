@@ -11,7 +11,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/relay"
-	"github.com/shoal-project/shoal/internal/draft"
+	"github.com/shoal-project/shoal/internal/model/draft"
 )
 
 // This file decides about drafts. draft.go describes their steps.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/controller/sources"
 )
 

@@ -9,8 +9,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/fewest"
-	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/internal/builtin"
 )
 
@@ -138,7 +137,7 @@ func chooseForRoom(all []candidate, room builtin.RoomAnswer) []int {
 		a, b := all[i], all[k]
 		return cmp.Or(cmp.Compare(a.worth, b.worth), a.unusedSince.Compare(b.unusedSince), cmp.Compare(a.uid, b.uid), i-k)
 	})
-	return fewest.Of(order, func(chosen []int) bool { return bytesFreedBy(chosen, room.Shares) >= room.Lacks })
+	return builtin.Fewest(order, func(chosen []int) bool { return bytesFreedBy(chosen, room.Shares) >= room.Lacks })
 }
 
 func bytesFreedBy(chosen []int, shares []builtin.Share) (sum int64) {

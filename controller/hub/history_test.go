@@ -16,7 +16,6 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
@@ -65,7 +64,7 @@ type slot struct {
 
 func (s *slot) replica() string { return s.key.Namespace + "." + s.key.Name }
 
-func (s *slot) imageName() string { return retained.ImageName(s.object()) }
+func (s *slot) imageName() string { return registries.RetainedImageName(s.object()) }
 
 // object returns what a person or the annotation would create.
 func (s *slot) object() *v1alpha1.ModelDistribution {

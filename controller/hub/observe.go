@@ -14,9 +14,8 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
-	"github.com/shoal-project/shoal/controller/internal/borders"
-	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/controller/registries"
 )
 
@@ -45,7 +44,7 @@ type observed struct {
 	inTheWay map[imageKey]bool
 	// neededBytes is the size of a source that spec.maxBytes holds back, or 0.
 	neededBytes int64
-	// hubRegion, sourceRegion and sourceHost are those of borders.Map.
+	// hubRegion, sourceRegion and sourceHost are those of registries.Borders.
 	hubRegion, sourceRegion, sourceHost string
 	// locations and registries are in the order of spec.targets.registries.
 	locations  []registries.Location
@@ -153,7 +152,7 @@ type pullLogin struct {
 
 // observe collects what is known about md.
 func (h *reconciler) observe(ctx context.Context, md *v1alpha1.ModelDistribution) (observed, error) {
-	places := borders.MapOf(&md.Spec, h.cfg.Region)
+	places := registries.BordersOf(&md.Spec, h.cfg.Region)
 	o := observed{
 		now: time.Now(), packed: digest.Digest(md.Status.Digest), locations: h.withMirrorsRoles(md, places.Registries),
 		hubRegion: places.Hub, sourceRegion: places.SourceRegion, sourceHost: places.SourceHost,

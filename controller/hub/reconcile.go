@@ -15,9 +15,9 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/controller/finalizer"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
@@ -34,7 +34,7 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 			modeluse.Annotation+": create the ModelDistribution in the cluster of its hub")
 		return ctrl.Result{}, nil
 	}
-	if err := finalizer.Add(ctx, h.client, &md, finalizer.Hub); err != nil {
+	if err := kube.AddFinalizer(ctx, h.client, &md, kube.HubFinalizer); err != nil {
 		return ctrl.Result{}, ignoreConflict(err)
 	}
 	h.annotateRecord(ctx, &md)
@@ -197,7 +197,7 @@ func (h *reconciler) release(ctx context.Context, md *v1alpha1.ModelDistribution
 	}
 	// If this fails, the next reconciliation must still know how the deletion of the tags has ended. It could not delete
 	// them again without the login, whose Secret may have gone with the namespace.
-	if err := client.IgnoreNotFound(finalizer.Remove(ctx, h.client, md, finalizer.Hub)); err != nil {
+	if err := client.IgnoreNotFound(kube.RemoveFinalizer(ctx, h.client, md, kube.HubFinalizer)); err != nil {
 		return ignoreConflict(err)
 	}
 	h.copies.cancelUnwanted(md.UID, func(string) bool { return false })

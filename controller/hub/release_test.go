@@ -12,9 +12,9 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client/fake"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/finalizer"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // TestReleaseOfOutdatedObject: as long as the finalizer stays, the hub knows that the tags are deleted, and has the login
@@ -29,7 +29,7 @@ func TestReleaseOfOutdatedObject(t *testing.T) {
 	ctx, scheme := t.Context(), runtime.NewScheme()
 	must(errors.Join(v1alpha1.AddToScheme(scheme), corev1.AddToScheme(scheme)))
 	md := &v1alpha1.ModelDistribution{ObjectMeta: metav1.ObjectMeta{
-		Namespace: "team", Name: "one", UID: "1", Finalizers: []string{finalizer.Hub}, DeletionTimestamp: new(metav1.Now().Rfc3339Copy()),
+		Namespace: "team", Name: "one", UID: "1", Finalizers: []string{kube.HubFinalizer}, DeletionTimestamp: new(metav1.Now().Rfc3339Copy()),
 	}}
 	secret := &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "team", Name: "push"},

@@ -10,8 +10,8 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/controller/internal/record"
 	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/record"
 )
 
 // A registry can lose a part of an image and keep its tag. Checking the tag costs one request, and

@@ -25,14 +25,14 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
+	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
 	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/builtin/server"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/testkit/s3store"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/model/publish"
 )
 
 // losingRegistry is distribution, with access to its files.
@@ -302,7 +302,7 @@ func TestLossInBucket(t *testing.T) {
 	t.Cleanup(front.Close)
 	h.packer.Registries.BuiltIn = startBuiltIn(t, func(*http.Request) {}, func(cfg *server.Config) {
 		cfg.Dir = ""
-		cfg.Bucket = &bucket.Config{URL: "s3://models/shoal", Endpoint: front.URL, Limit: 1 << 40, Handover: 1}
+		cfg.Bucket = &bucketstore.Config{URL: "s3://models/shoal", Endpoint: front.URL, Limit: 1 << 40, Handover: 1}
 	})
 	registries.SetDefaultRegistry(h.md)
 	h.settles(true)

@@ -16,11 +16,10 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/controller/internal/record"
-	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/internal/kube/velero"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // With deletionPolicy Retain, an image in the built-in registry outlasts its ModelDistribution, and a
@@ -48,7 +47,7 @@ func (h *reconciler) retain(ctx context.Context, md *v1alpha1.ModelDistribution,
 	if err != nil || !isStored {
 		return err
 	}
-	image := &shoalv1alpha1.RetainedImage{Spec: shoalv1alpha1.RetainedImageSpec{Image: retained.Describe(md, inUse, time.Now())}}
+	image := &shoalv1alpha1.RetainedImage{Spec: shoalv1alpha1.RetainedImageSpec{Image: registries.DescribeRetained(md, inUse, time.Now())}}
 	image.Status.LastCopy = "its source was not asked"      // there is no earlier answer that could stand
 	limited, cancel := context.WithTimeout(ctx, sourceTime) // the deletion waits
 	defer cancel()
@@ -79,7 +78,7 @@ func lastCopyText(err error) string {
 // last answer stands, or has to be the same without a login.
 func (h *reconciler) checkRetained(ctx context.Context, image *shoalv1alpha1.RetainedImage) error {
 	stored := image.Spec.Image
-	secret := client.ObjectKey{Namespace: retained.NamespaceOf(stored.Name), Name: stored.Secret}
+	secret := client.ObjectKey{Namespace: registries.RetainedNamespace(stored.Name), Name: stored.Secret}
 	if stored.Secret != "" && apierrors.IsNotFound(h.apiServer.Get(ctx, secret, &corev1.Secret{})) {
 		if image.Status.LastCopy == "" {
 			return nil
@@ -87,7 +86,7 @@ func (h *reconciler) checkRetained(ctx context.Context, image *shoalv1alpha1.Ret
 		image = image.DeepCopy()
 		image.Spec.Image.Secret = ""
 	}
-	md, hasSource := retained.Distribution(image)
+	md, hasSource := registries.RetainedDistribution(image)
 	if !hasSource {
 		return errUploaded
 	}
@@ -121,7 +120,7 @@ func (h *reconciler) createRetained(ctx context.Context, image *shoalv1alpha1.Re
 	for _, key := range h.retainedKeys(image.Spec.Image.Name) {
 		image.ObjectMeta = metav1.ObjectMeta{
 			Namespace: key.Namespace, Name: key.Name,
-			Labels: map[string]string{velero.ExcludeLabel: "true"}, // a restore could repeat an old spec.delete
+			Labels: map[string]string{kube.NoBackupLabel: "true"}, // a restore could repeat an old spec.delete
 		}
 		if err = client.IgnoreAlreadyExists(h.client.Create(ctx, image)); err == nil {
 			return nil
@@ -131,9 +130,9 @@ func (h *reconciler) createRetained(ctx context.Context, image *shoalv1alpha1.Re
 }
 
 func (h *reconciler) retainedKeys(name string) []client.ObjectKey {
-	object := retained.ObjectName(name)
+	object := registries.RetainedObjectName(name)
 	return slices.Compact([]client.ObjectKey{
-		{Namespace: retained.NamespaceOf(name), Name: object}, {Namespace: h.cfg.BuiltIn.Namespace, Name: object},
+		{Namespace: registries.RetainedNamespace(name), Name: object}, {Namespace: h.cfg.BuiltIn.Namespace, Name: object},
 	})
 }
 
@@ -158,7 +157,7 @@ func (h *reconciler) removeRetained(ctx context.Context, image *shoalv1alpha1.Re
 
 // namesImage reports whether md has its image in the built-in registry under a name, or wants it there.
 func namesImage(md *v1alpha1.ModelDistribution, name string) bool {
-	if retained.ImageName(md) != name {
+	if registries.RetainedImageName(md) != name {
 		return false
 	}
 	b := builtInUse(md)
@@ -174,7 +173,7 @@ func hasOwner(name string, all []v1alpha1.ModelDistribution) bool {
 
 // whoReads returns who may still read a retained image, or "".
 func (h *reconciler) whoReads(ctx context.Context, image *shoalv1alpha1.RetainedImage, all []v1alpha1.ModelDistribution) string {
-	md, _ := retained.Distribution(image)
+	md, _ := registries.RetainedDistribution(image)
 	switch {
 	case h.mayBeUsed(ctx, &imageInUse{Object: *md, Clusters: image.Spec.Image.Clusters}):
 		return "Pods may still use the claim " + md.Name
@@ -209,7 +208,7 @@ func (h *reconciler) retainedCandidates(
 	}
 	for i := range list.Items {
 		image := &list.Items[i]
-		md, _ := retained.Distribution(image)
+		md, _ := registries.RetainedDistribution(image)
 		if !h.mayFreeRetained(ctx, image, waiter, byNamespace[md.Namespace]) {
 			continue
 		}
@@ -225,7 +224,7 @@ func (h *reconciler) retainedCandidates(
 // freeRetained gives up an image for the room of a waiting model. Record and signatures stay, so that the
 // version gets the same image if it is applied again.
 func (h *reconciler) freeRetained(ctx context.Context, image *shoalv1alpha1.RetainedImage, waiter *v1alpha1.ModelDistribution) error {
-	md, _ := retained.Distribution(image)
+	md, _ := registries.RetainedDistribution(image)
 	all, err := listFrom(ctx, h.apiServer, client.InNamespace(md.Namespace)) // the cache may lack a new object
 	if err != nil || !h.mayFreeRetained(ctx, image, waiter, all) {
 		return err
@@ -239,7 +238,7 @@ func (h *reconciler) freeRetained(ctx context.Context, image *shoalv1alpha1.Reta
 }
 
 func (h *reconciler) untagRetained(ctx context.Context, image *shoalv1alpha1.RetainedImage) error {
-	md, _ := retained.Distribution(image)
+	md, _ := registries.RetainedDistribution(image)
 	err := h.packer.DeleteTagsOf(ctx, md.Namespace, digest.Digest(md.Status.Digest), registries.Locations(&md.Spec))
 	if err != nil {
 		return err
@@ -260,7 +259,7 @@ func (h *reconciler) removeOfGoneImage(ctx context.Context, image *shoalv1alpha1
 // mayReplaceRetained reports whether a new object may move the tag of a retained image to other files, as
 // after a correction of its patterns. The image has to be no last copy, and its Pods are treated as in inheritsTag.
 func (h *reconciler) mayReplaceRetained(ctx context.Context, md *v1alpha1.ModelDistribution, image *shoalv1alpha1.RetainedImage) bool {
-	deleted, _ := retained.Distribution(image)
+	deleted, _ := registries.RetainedDistribution(image)
 	if adopts := record.Of(deleted).Describes(&md.Spec) && !followsSource(md); adopts {
 		return false
 	}

@@ -10,7 +10,6 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
@@ -20,9 +19,9 @@ import (
 // retainedOf lets the hub look at md's image, and returns its RetainedImage or nil.
 func (s *site) retainedOf(md *v1alpha1.ModelDistribution) *shoalv1alpha1.RetainedImage {
 	s.t.Helper()
-	_, err := s.reconcileRetained(s.t.Context(), imageRequest(retained.ImageName(md)))
+	_, err := s.reconcileRetained(s.t.Context(), imageRequest(registries.RetainedImageName(md)))
 	must(s.t, err)
-	found, err := s.retainedAs(s.t.Context(), s.client, retained.ImageName(md))
+	found, err := s.retainedAs(s.t.Context(), s.client, registries.RetainedImageName(md))
 	if must(s.t, err); len(found) == 0 {
 		return nil
 	}

@@ -23,12 +23,11 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/record"
-	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -60,7 +59,7 @@ func (h *reconciler) addRetainedLoop(mgr ctrl.Manager) error {
 	}
 	ofDistributions := handler.EnqueueRequestsFromMapFunc(func(_ context.Context, o client.Object) []ctrl.Request {
 		if md, ok := o.(*v1alpha1.ModelDistribution); ok && md.Status.BuiltInImage != "" {
-			return []ctrl.Request{imageRequest(retained.ImageName(md))}
+			return []ctrl.Request{imageRequest(registries.RetainedImageName(md))}
 		}
 		return nil
 	})
@@ -111,7 +110,7 @@ func (h *reconciler) reconcileRetained(ctx context.Context, req ctrl.Request) (c
 	if err != nil {
 		return ctrl.Result{}, err
 	}
-	all, err := h.listDistributions(ctx, client.InNamespace(retained.NamespaceOf(name)))
+	all, err := h.listDistributions(ctx, client.InNamespace(registries.RetainedNamespace(name)))
 	if err != nil {
 		return ctrl.Result{}, err
 	}
@@ -144,7 +143,7 @@ func (h *reconciler) reconcileRetained(ctx context.Context, req ctrl.Request) (c
 // findTagged calls found unless the built-in registry lacks the tag of an image.
 func (h *reconciler) findTagged(ctx context.Context, name string, found func(*registry.Repository, ocispec.Descriptor)) error {
 	repository, tag, _ := strings.Cut(name, ":")
-	repo, err := h.packer.Registries.Open(ctx, retained.NamespaceOf(name), registries.Location{Host: builtin.Host, Repository: repository})
+	repo, err := h.packer.Registries.Open(ctx, registries.RetainedNamespace(name), registries.Location{Host: builtin.Host, Repository: repository})
 	if err != nil {
 		return err
 	}
@@ -162,7 +161,7 @@ func (h *reconciler) findTagged(ctx context.Context, name string, found func(*re
 // the new one says the same. Otherwise nothing is known about the source, so only a person deletes the image.
 func (h *reconciler) adoptStray(ctx context.Context, name string) error {
 	deleted, err := h.imagesOfLater(ctx)
-	goesAnyway := func(image imageInUse) bool { return retained.ImageName(&image.Object) == name }
+	goesAnyway := func(image imageInUse) bool { return registries.RetainedImageName(&image.Object) == name }
 	if err != nil || slices.ContainsFunc(deleted, goesAnyway) {
 		return err
 	}
@@ -209,7 +208,7 @@ func (h *reconciler) followRetained(ctx context.Context, image *shoalv1alpha1.Re
 
 // deleteRetained ends a version, as deletionPolicy Delete would have, or returns why that has to wait.
 func (h *reconciler) deleteRetained(ctx context.Context, image *shoalv1alpha1.RetainedImage) (waitsFor string, _ error) {
-	md, _ := retained.Distribution(image)
+	md, _ := registries.RetainedDistribution(image)
 	all, err := listFrom(ctx, h.apiServer, client.InNamespace(md.Namespace)) // the cache may lack a new object
 	if err != nil {
 		return "", err

@@ -10,9 +10,9 @@ import (
 	"oras.land/oras-go/v2"
 
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
-	"github.com/shoal-project/shoal/model"
 )
 
 // TestRetirementLosesNothing: a leftover goes only after all that is attached to it was copied.

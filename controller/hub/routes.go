@@ -5,15 +5,15 @@ import (
 	"slices"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/borders"
 	"github.com/shoal-project/shoal/controller/packing"
+	"github.com/shoal-project/shoal/controller/registries"
 )
 
 // This file chooses the registries that the hub packs into and copies from, so that a model crosses
 // between regions as rarely as it can (ADR 44).
 
-func (o observed) places() borders.Map {
-	return borders.Map{
+func (o observed) places() registries.Borders {
+	return registries.Borders{
 		Hub: o.hubRegion, SourceRegion: o.sourceRegion, SourceHost: o.sourceHost, Registries: o.locations,
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
-	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/signature"
+	"github.com/shoal-project/shoal/internal/oci/signature"
 )
 
 const proveOperation = "prove"

@@ -13,7 +13,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/signature"
+	"github.com/shoal-project/shoal/internal/oci/signature"
 )
 
 // Signing says which models the hub signs. Both lists are required: whoever may create a ModelDistribution could

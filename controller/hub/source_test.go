@@ -7,8 +7,8 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 // namesSource checks the repository whose readers the shared endpoint would give the files of md.
@@ -26,12 +26,12 @@ func (s *site) namesSource(when string, md *v1alpha1.ModelDistribution, want str
 func TestSourceOfReplica(t *testing.T) {
 	s := newSite(t)
 	s.commit("a")
-	want := hubcache.HuggingFace.Repository(s.source.HuggingFace, siteModel)
+	want := clientcache.HuggingFace.Repository(s.source.HuggingFace, siteModel)
 	s.namesSource("after the packing", s.apply(s.of("first", "")), want)
 	s.namesSource("with borrowed layers", s.apply(s.of("second", "")), want)
 	ofModelScope := s.named(modeluse.ModelScope)
 	ofModelScope.Spec.ModelSource.ModelScope.Endpoint = v1alpha1.Endpoint(s.source.ModelScope + "/")
-	s.namesSource("for ModelScope", s.apply(ofModelScope), hubcache.ModelScope.Repository(s.source.ModelScope, siteModel))
+	s.namesSource("for ModelScope", s.apply(ofModelScope), clientcache.ModelScope.Repository(s.source.ModelScope, siteModel))
 	s.namesSource("for a bucket", s.unused("folder", 1), "")
 }
 
@@ -46,7 +46,7 @@ func TestSourceStaysWithItsImage(t *testing.T) {
 	must(t, s.client.Update(t.Context(), moved))
 	s.restart()
 	s.settle(md)
-	s.namesSource("with another endpoint in the spec", md, hubcache.HuggingFace.Repository(s.source.HuggingFace, siteModel))
+	s.namesSource("with another endpoint in the spec", md, clientcache.HuggingFace.Repository(s.source.HuggingFace, siteModel))
 }
 
 // TestAdoptedImageNeedsItsSource: whoever can push to a registry can forge its records.
@@ -55,7 +55,7 @@ func TestAdoptedImageNeedsItsSource(t *testing.T) {
 	s.commit("a")
 	s.apply(s.version(modeluse.HuggingFace))
 	s.loseCluster()
-	s.namesSource("after a comparison", s.apply(s.version(modeluse.HuggingFace)), hubcache.HuggingFace.Repository(s.source.HuggingFace, siteModel))
+	s.namesSource("after a comparison", s.apply(s.version(modeluse.HuggingFace)), clientcache.HuggingFace.Repository(s.source.HuggingFace, siteModel))
 	s.loseCluster()
 	s.fails(http.StatusNotFound)
 	s.namesSource("without the source", s.apply(s.version(modeluse.HuggingFace)), "")

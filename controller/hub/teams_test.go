@@ -20,9 +20,9 @@ import (
 	"github.com/shoal-project/shoal/controller/internal/lending"
 	"github.com/shoal-project/shoal/controller/internal/relay"
 	"github.com/shoal-project/shoal/controller/sources"
-	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/internal/model/publish"
 )
 
 // TestTeamHistories lets namespaces name the same models at random, in virtual time, while each component

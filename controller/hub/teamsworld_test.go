@@ -22,9 +22,9 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/relay"
-	"github.com/shoal-project/shoal/internal/draft"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/draft"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/model"
 )
 
 // This file has what TestTeamHistories imitates: a model hub with a slow link, and the way from the

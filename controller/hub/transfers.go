@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 )
 
 // describeTransfer returns the figures of what a registry in a state receives, or nil.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/packing"
-	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 )
 
 func TestDescribeTransfer(t *testing.T) {

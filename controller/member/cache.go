@@ -18,7 +18,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/scheduling"
-	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -60,7 +60,7 @@ func nodeChanged(e event.UpdateEvent) bool {
 	before, isNode := e.ObjectOld.(*corev1.Node)
 	now, isNodeToo := e.ObjectNew.(*corev1.Node)
 	return !isNode || !isNodeToo || scheduling.NodeIsUp(before) != scheduling.NodeIsUp(now) ||
-		!maps.Equal(before.Labels, now.Labels) || imagevolumes.OnNode(before) != imagevolumes.OnNode(now)
+		!maps.Equal(before.Labels, now.Labels) || kube.ImageVolumesOnNode(before) != kube.ImageVolumesOnNode(now)
 }
 
 // clusterObjects are the objects of the cluster that a reconciliation uses. They share their maps and slices with

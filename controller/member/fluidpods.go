@@ -13,8 +13,8 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/podview"
-	"github.com/shoal-project/shoal/internal/messages/stuck"
-	"github.com/shoal-project/shoal/internal/messages/tenant"
+	"github.com/shoal-project/shoal/internal/text/stuck"
+	"github.com/shoal-project/shoal/internal/text/tenant"
 )
 
 // addFluidObstacles adds the Pods that wait on a node without Fluid's Pod. No peer hears of them, because it is Fluid's

@@ -9,7 +9,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -25,7 +25,7 @@ type imageVolumeAPI struct {
 // noImageVolumes returns why Pods of this cluster cannot mount image volumes, or "".
 func (m *reconciler) noImageVolumes(ctx context.Context, nodes []corev1.Node) string {
 	if time.Since(m.imageAPI.asked) > imageAPIInterval {
-		accepted, err := imagevolumes.Accepted(func(t *corev1.PodTemplate) (*corev1.PodTemplate, error) {
+		accepted, err := kube.AcceptsImageVolumes(func(t *corev1.PodTemplate) (*corev1.PodTemplate, error) {
 			t.Namespace = m.cfg.ownNamespace()
 			return t, m.client.Create(ctx, t, client.DryRunAll)
 		})
@@ -35,7 +35,7 @@ func (m *reconciler) noImageVolumes(ctx context.Context, nodes []corev1.Node) st
 			return "the API server does not say whether it has image volumes: " + conditions.OneLine(err)
 		}
 	}
-	if why := imagevolumes.WhyNot(!m.imageAPI.missing, nodes); why != "" {
+	if why := kube.WhyNoImageVolumes(!m.imageAPI.missing, nodes); why != "" {
 		return why + ", or set spec.targets.clusters.volume to CSI"
 	}
 	return ""

@@ -25,8 +25,8 @@ import (
 	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/kube/extrameta"
+	"github.com/shoal-project/shoal/internal/oci/signature"
 	"github.com/shoal-project/shoal/internal/prefetch"
-	"github.com/shoal-project/shoal/internal/signature"
 	tracker "github.com/shoal-project/shoal/tracker/client"
 )
 

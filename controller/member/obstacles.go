@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/internal/messages/stuck"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -10,7 +10,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/scheduling"
-	"github.com/shoal-project/shoal/internal/messages/stuck"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 )
 
 func TestStatusHidesOtherPods(t *testing.T) {

@@ -23,7 +23,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/finalizer"
+	"github.com/shoal-project/shoal/internal/kube"
 	tracker "github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -70,7 +70,7 @@ func (r statusRecorder) Update(_ context.Context, o client.Object, _ ...client.S
 
 func (c *cachedCluster) addModel(name string) *shoalv1alpha1.ModelReplica {
 	r := &shoalv1alpha1.ModelReplica{
-		ObjectMeta: metav1.ObjectMeta{Name: "ns." + name, UID: types.UID(name), Finalizers: []string{finalizer.Member}},
+		ObjectMeta: metav1.ObjectMeta{Name: "ns." + name, UID: types.UID(name), Finalizers: []string{kube.MemberFinalizer}},
 		Spec: shoalv1alpha1.ModelReplicaSpec{
 			Reference: "example.com/m@sha256:0", Volume: v1alpha1.VolumeCSI, ClaimName: name,
 			Namespaces: []v1alpha1.NamespaceName{"ns"},

@@ -13,7 +13,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/kube/podstatus"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // The tracker cannot tell a node whose peer is down from a node that is not meant to run Shoal. The Pods of the peers'
@@ -57,7 +57,7 @@ func (m *reconciler) listPeers(ctx context.Context) (map[string]bool, error) {
 	for i := range pods.Items {
 		p := &pods.Items[i]
 		node := NodeOfPeer(p)
-		ready[node] = ready[node] || podstatus.Is(p, corev1.PodReady)
+		ready[node] = ready[node] || kube.PodIs(p, corev1.PodReady)
 	}
 	return ready, nil
 }

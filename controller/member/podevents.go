@@ -11,8 +11,8 @@ import (
 	"k8s.io/client-go/tools/events"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/shoal-project/shoal/controller/internal/podevent"
-	"github.com/shoal-project/shoal/internal/messages/stuck"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 )
 
 // maxPodEvents is how many Pods one reconciliation tells. Each needs a request to the API server.
@@ -69,7 +69,7 @@ func (e *podEvents) send(ctx context.Context, event podEvent) (done bool) {
 	}
 	action := "Check-" + digest.FromString(event.message).Encoded()[:8] // see recordWaiting
 	if err == nil && pod.Spec.NodeName == event.node {
-		podevent.Record(e.events, &pod, podevent.Event{
+		conditions.RecordPodEvent(e.events, &pod, conditions.PodEvent{
 			Type: corev1.EventTypeWarning, Reason: event.reason, Action: action, Message: event.message,
 		})
 	}

@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shoal-project/shoal/internal/oci/imagename"
+	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -46,7 +46,7 @@ func untriedImages(p *corev1.Pod) (all []podImage) {
 		tried[c.Name] = wasTried(c)
 	}
 	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
-		name, err := imagename.Parse(c.Image) // the kubelet reports a wrong name
+		name, err := registries.ParseContainerImage(c.Image) // the kubelet reports a wrong name
 		if err == nil && c.ImagePullPolicy != corev1.PullNever && !tried[c.Name] {
 			all = append(all, podImage{c.Image, name.Reference})
 		}

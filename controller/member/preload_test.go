@@ -13,7 +13,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -98,7 +98,7 @@ func TestNewReplicaAwaitsItsSecret(t *testing.T) {
 
 // TestSourceOfDesiredModel: only the hub's annotation counts, and only for the present image.
 func TestSourceOfDesiredModel(t *testing.T) {
-	source := hubcache.HuggingFace.Repository("", "a/b")
+	source := clientcache.HuggingFace.Repository("", "a/b")
 	for annotation, want := range map[string]string{source: source, "": "", source + "\n": "", strings.Repeat(source, 9): ""} {
 		r := replicaOf(nil)
 		r.Annotations = map[string]string{shoalv1alpha1.SourceAnnotation: annotation}

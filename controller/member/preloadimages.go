@@ -12,7 +12,6 @@ import (
 
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/internal/oci/imagename"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -47,7 +46,7 @@ func (s *replicaState) readImages(ctx context.Context, cache client.Reader, name
 	}
 	s.images = preloadImages{logins: map[string]wire.Login{}, problem: given.Problem}
 	for _, image := range spec.PreloadConfig.Images {
-		name, err := imagename.Parse(string(image))
+		name, err := registries.ParseContainerImage(string(image))
 		if err != nil {
 			s.images.problem = err.Error()
 			continue

@@ -16,7 +16,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/controller/finalizer"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // driverRestartTime is how long the peers may need to restart. The kubelet does not know their CSI driver during that time.
@@ -143,7 +143,7 @@ func (m *reconciler) replicaStates(ctx context.Context, objects *clusterObjects,
 func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, objects *clusterObjects) error {
 	r := s.replica.DeepCopy()
 	s.replica = r
-	if err := finalizer.Add(ctx, m.client, r, finalizer.Member); err != nil {
+	if err := kube.AddFinalizer(ctx, m.client, r, kube.MemberFinalizer); err != nil {
 		return m.retryConflict(client.IgnoreNotFound(err))
 	}
 	existing := objects.volumes[r.UID]
@@ -176,7 +176,7 @@ func (m *reconciler) reconcileReplica(ctx context.Context, s *replicaState, obje
 	allAreHandedOver := handsOver(r, existing) && len(s.plan.handOver) == 0
 	isGone := allAreDeleted || allAreHandedOver
 	if isGone && fluid.isEmpty() {
-		return m.retryConflict(client.IgnoreNotFound(finalizer.Remove(ctx, m.client, r, finalizer.Member)))
+		return m.retryConflict(client.IgnoreNotFound(kube.RemoveFinalizer(ctx, m.client, r, kube.MemberFinalizer)))
 	}
 	before := r.Status.DeepCopy()
 	s.updateStatus()

@@ -14,7 +14,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/kube/velero"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // restore is an API server with a restored pair, in a namespace that accepts the model.
@@ -100,7 +100,7 @@ func TestFluidStaysOutOfBackups(t *testing.T) {
 	c := newFluidCluster(t)
 	behind := c.step("+Dataset +ThinRuntime +storePV +storePVC").create
 	for _, o := range slices.Concat(behind, c.step("+PV +PVC").create) {
-		if o.GetLabels()[velero.ExcludeLabel] != "true" {
+		if o.GetLabels()[kube.NoBackupLabel] != "true" {
 			t.Errorf("backups have the %s", kindAndName(o))
 		}
 	}
@@ -108,7 +108,7 @@ func TestFluidStaysOutOfBackups(t *testing.T) {
 
 func TestBackupsHaveOnlyTheClaim(t *testing.T) {
 	pv, pvc := volumePair(replicaOf(nil), "default")
-	if pv.Labels[velero.ExcludeLabel] != "true" || pvc.Labels[velero.ExcludeLabel] != "" {
+	if pv.Labels[kube.NoBackupLabel] != "true" || pvc.Labels[kube.NoBackupLabel] != "" {
 		t.Errorf("the volume has the labels %v, and the claim %v", pv.Labels, pvc.Labels)
 	}
 }

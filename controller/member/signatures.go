@@ -11,8 +11,8 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/internal/messages/stuck"
-	"github.com/shoal-project/shoal/internal/signature"
+	"github.com/shoal-project/shoal/internal/oci/signature"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 )
 
 // The nodes check signatures. The member reports what they find, and makes no volume that goes past their check.

@@ -13,8 +13,8 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/controller/scheduling"
-	"github.com/shoal-project/shoal/internal/kube/podstatus"
-	"github.com/shoal-project/shoal/internal/messages/stuck"
+	"github.com/shoal-project/shoal/internal/kube"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 )
 
 // A peer reports the Pods that it cannot serve. This file finds the Pods that no peer hears of: those on a node without
@@ -152,7 +152,7 @@ func startProblem(p *corev1.Pod, v corev1.Volume, lacksPeer bool) (reason, what 
 
 // hasMounts reports whether a Pod has its volumes. The kubelet mounts them before it creates the sandbox or pulls an image.
 func hasMounts(p *corev1.Pod) bool {
-	return podstatus.Is(p, corev1.PodReadyToStartContainers) ||
+	return kube.PodIs(p, corev1.PodReadyToStartContainers) ||
 		slices.ContainsFunc(slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses), wasTried)
 }
 
@@ -163,7 +163,7 @@ func wasTried(c corev1.ContainerStatus) bool {
 }
 
 func scheduledAt(p *corev1.Pod) time.Time {
-	if at := podstatus.Condition(p, corev1.PodScheduled).LastTransitionTime; !at.IsZero() {
+	if at := kube.PodCondition(p, corev1.PodScheduled).LastTransitionTime; !at.IsZero() {
 		return at.Time
 	}
 	return p.CreationTimestamp.Time

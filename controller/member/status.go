@@ -13,8 +13,8 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/internal/messages/stuck"
-	"github.com/shoal-project/shoal/internal/signature"
+	"github.com/shoal-project/shoal/internal/oci/signature"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -9,8 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
+	"github.com/shoal-project/shoal/internal/oci/signature"
 	"github.com/shoal-project/shoal/internal/rendezvous"
-	"github.com/shoal-project/shoal/internal/signature"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

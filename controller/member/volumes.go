@@ -16,8 +16,8 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/kube/velero"
 )
 
 const (
@@ -290,7 +290,7 @@ func namedPair(r *shoalv1alpha1.ModelReplica, name, namespace, claim string) (*c
 	}
 	// A restored PV may name an image that is gone, and the kubelet notices its replacement only
 	// after minutes. Without a PV, a restored Pod gets no node until the model is back.
-	pv.Labels[velero.ExcludeLabel] = "true"
+	pv.Labels[kube.NoBackupLabel] = "true"
 	for key, value := range cacheAttributes(r) {
 		if value != "" {
 			pv.Spec.CSI.VolumeAttributes[key] = value
@@ -311,7 +311,7 @@ func namedPair(r *shoalv1alpha1.ModelReplica, name, namespace, claim string) (*c
 func labelsFor(r *shoalv1alpha1.ModelReplica) map[string]string {
 	labels := map[string]string{ReplicaLabel: labelValue(r.Name)}
 	if r.Spec.Volume == v1alpha1.VolumeFluid {
-		labels[velero.ExcludeLabel] = "true"
+		labels[kube.NoBackupLabel] = "true"
 	}
 	return labels
 }

@@ -7,8 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/shoal-project/shoal/controller/internal/podevent"
-	"github.com/shoal-project/shoal/internal/messages/stuck"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -43,7 +43,7 @@ func (e *podEvents) recordWaiting(o *clusterObjects, byModel map[string][]obstac
 				sent, done = sent+1, true
 				// The recorder takes Events that differ only in their message for repetitions, and drops the message.
 				action := "Wait-" + digest.FromString(event.message).Encoded()[:8]
-				podevent.Record(e.events, p, podevent.Event{
+				conditions.RecordPodEvent(e.events, p, conditions.PodEvent{
 					Type: event.eventType, Reason: event.reason, Action: action, Message: event.message,
 				})
 			}

@@ -7,8 +7,8 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
-	"github.com/shoal-project/shoal/model/publish"
 )
 
 // TestCheckSourceOnHub: a later commit does no harm, as long as the hub has the one that was packed.

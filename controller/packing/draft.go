@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"github.com/shoal-project/shoal/controller/internal/relay"
-	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/internal/hubcache"
-	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 const errMostIsThere = relay.Unsuited("the registry has most of its files already")
@@ -32,7 +32,7 @@ func (p *Packer) Draft(ctx context.Context, t Task, asksRegistry bool) (_ *relay
 		return nil, "", err
 	}
 	source, ok := l.source.(relay.Source)
-	if !ok || !hubcache.IsCommit(l.revision) {
+	if !ok || !clientcache.IsCommit(l.revision) {
 		return nil, "", relay.Unsuited("its source has not told its commit")
 	}
 	if err := relay.CheckFiles(l.files); err != nil {

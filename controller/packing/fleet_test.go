@@ -17,12 +17,11 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
-	"github.com/shoal-project/shoal/internal/oci/imagename"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/model"
 )
 
 const fleetModel, fleetWeights, fleetBytes = "Acme/Model", "weights.bin", 2 << 20
@@ -270,7 +269,7 @@ func TestFleetNames(t *testing.T) {
 		_, target := p.Registries.Open(t.Context(), "team", l)
 		_, login := p.Registries.PullConfig(t.Context(), "team", l)
 		_, _, source := registries.ImageLocation(&v1alpha1.ImageSource{Reference: l.Reference()})
-		_, image := imagename.Parse(l.Reference())
+		_, image := registries.ParseContainerImage(l.Reference())
 		for use, err := range map[string]error{"target": target, "login": login, "source": source, "image": image} {
 			if !errors.Is(err, fleetregistry.ErrReserved) {
 				t.Errorf("%s, as %s: %v", name, use, err)

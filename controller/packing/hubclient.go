@@ -18,8 +18,8 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
-	"github.com/shoal-project/shoal/model/source/remote"
+	"github.com/shoal-project/shoal/internal/source/remote"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 )
 
 // reportIntervals are the pauses between two reports. They grow while the hub does not answer. A report contains the

@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
-	"github.com/shoal-project/shoal/internal/messages/tenant"
+	"github.com/shoal-project/shoal/internal/text/tenant"
 )
 
 // checkInputs checks the Secrets and the volume that a Pod will mount. If one is missing, the kubelet would wait for it

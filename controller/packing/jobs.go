@@ -18,8 +18,8 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/internal/messages/tenant"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/text/tenant"
 )
 
 // Jobs packs models in Jobs. It is the hub's side of a packing. All of its state is in the API server, so a restarted hub

@@ -12,15 +12,15 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/record"
-	"github.com/shoal-project/shoal/controller/podtoken"
+	"github.com/shoal-project/shoal/controller/internal/podtoken"
+	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/cloud"
-	"github.com/shoal-project/shoal/internal/kube/velero"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/internal/kube"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/publish"
 )
 
 // JobLabel is the label of all objects that are created for a packing in a Job. Its value is the UID of the
@@ -187,7 +187,7 @@ func objectMeta(md *v1alpha1.ModelDistribution) metav1.ObjectMeta {
 	return metav1.ObjectMeta{
 		Name: objectName(md), Namespace: md.Namespace,
 		// A restored ModelDistribution has another UID, so it could not use these objects or their Pod.
-		Labels:          map[string]string{JobLabel: string(md.UID), velero.ExcludeLabel: "true"},
+		Labels:          map[string]string{JobLabel: string(md.UID), kube.NoBackupLabel: "true"},
 		OwnerReferences: []metav1.OwnerReference{*owner},
 	}
 }

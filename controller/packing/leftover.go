@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/internal/model/publish"
 )
 
 // CopyAttached gives t.To all signatures, attestations and other referrers that another registry has

@@ -16,16 +16,16 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
-	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/model/publish"
-	"github.com/shoal-project/shoal/model/source/remote"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/source/remote"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 )
 
 // PodConfig configures the Pod of a packing Job.

@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 
-	"github.com/shoal-project/shoal/internal/userinput"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 // PodPatch is what an operator changes in the Pods of packing Jobs, such as tolerations. It is a

@@ -11,8 +11,8 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
-	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 )
 
 // Progress is the progress of a packing or copy. Done, Reused and Total are in bytes.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/internal/model/publish"
 )
 
 // CheckRepackable returns nil only if the source of t has just shown that it can send every part of an

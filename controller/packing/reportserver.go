@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
-	"github.com/shoal-project/shoal/controller/podtoken"
+	"github.com/shoal-project/shoal/controller/internal/podtoken"
 	"github.com/shoal-project/shoal/internal/builtin"
 )
 

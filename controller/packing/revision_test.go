@@ -8,8 +8,8 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
-	"github.com/shoal-project/shoal/model/publish"
 )
 
 // TestHiddenCommitIsNotGone: hubs also answer "not found" to a login that may not read a model. If

@@ -11,13 +11,13 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/controller/internal/lending"
-	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/publish"
 )
 
 // This file gives a namespace the layers that the cluster has of the same commit (ADR 55). The source

@@ -13,9 +13,9 @@ import (
 	"oras.land/oras-go/v2/content"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/model"
 )
 
 // While a model is packed or copied, this file writes file tables of its finished layers, from which nodes fetch them

@@ -11,8 +11,8 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/fleetregistry"
-	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 )
 
 // untagImage deletes both tags of the image d. If d is "", they go whatever they name.

@@ -6,9 +6,9 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/record"
+	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
 )
 
 // NewTask returns the task of packing md into a registry, without StateDir. If md was packed before,

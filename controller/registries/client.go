@@ -20,10 +20,9 @@ import (
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/cloud/acr"
-	"github.com/shoal-project/shoal/internal/cloud/metadataguard"
 	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 )
 
 // Client opens registries with the credentials that Secrets hold. Its methods may be called from several goroutines.
@@ -126,7 +125,7 @@ func speaksHTTP(ctx context.Context, host string, config *tls.Config) (bool, err
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	transport := egress.Transport{Base: egress.Follow(&http.Transport{
-		DialContext:       (&net.Dialer{Control: metadataguard.Control}).DialContext,
+		DialContext:       (&net.Dialer{Control: egress.RefuseMetadata}).DialContext,
 		TLSClientConfig:   config,
 		DisableKeepAlives: true,
 	})}

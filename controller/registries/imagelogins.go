@@ -7,8 +7,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/oci/imagename"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 )
 
 // ImageLogins are the logins for preloadConfig.images. They travel in the docker configuration of a
@@ -43,7 +42,7 @@ func (c *Client) ImageLogins(
 	}
 	logins := ImageLogins{ByReference: map[string]ImageLogin{}}
 	for _, image := range p.Images {
-		name, err := imagename.Parse(string(image))
+		name, err := ParseContainerImage(string(image))
 		if err != nil {
 			continue // the member reports it
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/model/publish"
+	"github.com/shoal-project/shoal/internal/model/publish"
 )
 
 // MayMoveTag reports whether md may take the tag at a location from other content: if its spec says so,

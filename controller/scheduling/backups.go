@@ -9,8 +9,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/kube/velero"
 )
 
 // excludeFromBackups keeps Velero from copying a Pod's models, which it could not write back into a
@@ -24,7 +24,7 @@ func (w *Webhook) excludeFromBackups(
 		isAdded := !slices.ContainsFunc(own, func(o corev1.Volume) bool { return o.Name == v.Name })
 		isModel, err := w.isModel(ctx, v, namespace)
 		if isAdded || isModel {
-			velero.ExcludeVolume(&pod.ObjectMeta, v.Name)
+			kube.NoBackupOfVolume(&pod.ObjectMeta, v.Name)
 		}
 		failed = errors.Join(failed, err)
 	}

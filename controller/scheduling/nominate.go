@@ -15,7 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/internal/devices"
 	"github.com/shoal-project/shoal/controller/internal/podview"
-	"github.com/shoal-project/shoal/internal/kube/podstatus"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // If more than 100 nodes fit a Pod, the scheduler scores only a sample of them, and no weight helps a node outside of it.
@@ -86,7 +86,7 @@ func (n *nominator) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result,
 		case !isUnscheduled(pod):
 		case slices.ContainsFunc(pod.Spec.SchedulingGates, isShoalsGate):
 			err = n.nominate(ctx, pod.DeepCopy(), free, inventory)
-		case pod.Annotations[nominatedAnnotation] != "" && podstatus.IsUnschedulable(pod):
+		case pod.Annotations[nominatedAnnotation] != "" && kube.IsUnschedulable(pod):
 			err = n.withdraw(ctx, pod.DeepCopy())
 		}
 		if !apierrors.IsConflict(err) { // the newer Pod causes another call

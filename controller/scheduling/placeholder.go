@@ -13,10 +13,9 @@ import (
 	"k8s.io/client-go/tools/events"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/shoal-project/shoal/controller/internal/podevent"
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/podview"
-	"github.com/shoal-project/shoal/internal/kube/podstatus"
-	"github.com/shoal-project/shoal/internal/kube/velero"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // No new node has the label that a Pod requires, so no autoscaler adds a node for that Pod. Two kinds of Pods in Shoal's
@@ -118,7 +117,7 @@ func (p *placeholders) update(ctx context.Context, placed []placement, existing 
 
 // tellOf tells a Pod why it has no placeholder. A policy's message is cut, so that the remedy fits into the Event.
 func (p *placeholders) tellOf(obstacle string, user *corev1.Pod) {
-	podevent.Record(p.events, user, podevent.Event{
+	conditions.RecordPodEvent(p.events, user, conditions.PodEvent{
 		Type: corev1.EventTypeWarning, Reason: reasonNoPlaceholder, Action: "AskForNode",
 		Message: fmt.Sprintf("No autoscaler adds or keeps a node for this Pod, because %.650s. Create the Pod without "+
 			"shoal.dev/schedule: required. If a policy refuses the placeholder, adapt the values placeholders of Shoal's chart", obstacle),
@@ -147,7 +146,7 @@ func (p *placeholders) ensure(ctx context.Context, pod, found *corev1.Pod, templ
 	complete.OwnerReferences = []metav1.OwnerReference{
 		{APIVersion: "v1", Kind: "PodTemplate", Name: template.Name, UID: template.UID, Controller: new(true)},
 	}
-	metav1.SetMetaDataLabel(&complete.ObjectMeta, velero.ExcludeLabel, "true")
+	metav1.SetMetaDataLabel(&complete.ObjectMeta, kube.NoBackupLabel, "true")
 	for key, value := range pod.Labels {
 		metav1.SetMetaDataLabel(&complete.ObjectMeta, key, value)
 	}
@@ -182,7 +181,7 @@ func (p *placeholders) deleteEnded(ctx context.Context, keeper *corev1.Pod, now 
 
 // markUnschedulable tells autoscalers that a placeholder needs a node. No scheduler looks at it.
 func (p *placeholders) markUnschedulable(ctx context.Context, pod *corev1.Pod) error {
-	if pod.Spec.NodeName != "" || podstatus.IsUnschedulable(pod) {
+	if pod.Spec.NodeName != "" || kube.IsUnschedulable(pod) {
 		return nil
 	}
 	before := pod.DeepCopy()

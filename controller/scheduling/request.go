@@ -14,8 +14,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
 	"github.com/shoal-project/shoal/controller/internal/devices"
-	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/internal/messages/stuck"
+	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -14,7 +14,7 @@ import (
 	"k8s.io/component-helpers/resource"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
-	"github.com/shoal-project/shoal/internal/kube/podstatus"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // neededPods returns the keeper and the placeholder that a placement needs, if any, without the fields of the template.
@@ -31,7 +31,7 @@ func neededPods(place *placement, now time.Time) (pods []*corev1.Pod, prospect P
 	case len(pod.Spec.ResourceClaims) > 0:
 		prospect.Obstacle = "a placeholder cannot ask for its resourceClaims"
 		return pods, prospect
-	case !podstatus.IsUnschedulable(pod) || pod.Status.NominatedNodeName != "": // a scheduler has it in a queue, or makes room for it
+	case !kube.IsUnschedulable(pod) || pod.Status.NominatedNodeName != "": // a scheduler has it in a queue, or makes room for it
 		return pods, prospect
 	}
 	delay, _ := time.ParseDuration(pod.Annotations[ownDelayAnnotation]) // Cluster Autoscaler ignores a wrong value, too

@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/shoal-project/shoal/controller/internal/podevent"
-	"github.com/shoal-project/shoal/internal/kube/podstatus"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // Shoal knows only some of a scheduler's rules. If it chooses a node that breaks another one, a Pod that requires its
@@ -109,18 +109,18 @@ func (t *trial) observe(n *corev1.Node, couldStart bool, now time.Time) (refused
 // isRefusedBy reports whether the scheduler finds no node for a Pod, although one has the label that it requires.
 func isRefusedBy(pod *corev1.Pod, n *corev1.Node) bool {
 	preempts := pod.Status.NominatedNodeName != ""
-	return !isEarly(pod) && n.Labels[requiredLabel(pod)] != "" && podstatus.IsUnschedulable(pod) && !preempts
+	return !isEarly(pod) && n.Labels[requiredLabel(pod)] != "" && kube.IsUnschedulable(pod) && !preempts
 }
 
 // tellOfRefusals explains a further download to the Pods that cause it.
 func (c *Controller) tellOfRefusals() {
 	for _, place := range c.requests.placed {
 		if place.refused != nil {
-			podevent.Record(c.events, place.pod, podevent.Event{
+			conditions.RecordPodEvent(c.events, place.pod, conditions.PodEvent{
 				Type: corev1.EventTypeWarning, Reason: reasonNodeRefused, Action: "ChooseNode",
 				Message: fmt.Sprintf("The scheduler does not start this Pod on the node %s, which has its models. Shoal brings them "+
 					"to another node, if one has room. The scheduler says: %s",
-					place.refused.Name, podstatus.Condition(place.pod, corev1.PodScheduled).Message),
+					place.refused.Name, kube.PodCondition(place.pod, corev1.PodScheduled).Message),
 			})
 		}
 	}

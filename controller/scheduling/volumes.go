@@ -13,9 +13,9 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/model/draft"
 )
 
 // modelVolumes says which volumes of Pods are models.
@@ -98,5 +98,5 @@ func (v *modelVolumes) knowsAll(pod *corev1.Pod) bool {
 
 // namesImage reports whether a volume is the image of r.
 func namesImage(volume corev1.Volume, r *shoalv1alpha1.ModelReplica) bool {
-	return r.Spec.Volume == v1alpha1.VolumeImage && imagevolumes.Shows(volume, r.Spec.Reference, string(r.Spec.ModelVersion))
+	return r.Spec.Volume == v1alpha1.VolumeImage && kube.ShowsImageVolume(volume, r.Spec.Reference, string(r.Spec.ModelVersion))
 }

@@ -13,17 +13,17 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/sourcescope"
-	"github.com/shoal-project/shoal/internal/buckets/azure"
-	"github.com/shoal-project/shoal/internal/buckets/gcs"
 	"github.com/shoal-project/shoal/internal/cloud"
+	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/model/publish"
-	"github.com/shoal-project/shoal/model/source"
-	"github.com/shoal-project/shoal/model/source/bucket"
-	"github.com/shoal-project/shoal/model/source/modelhub"
-	"github.com/shoal-project/shoal/model/source/oss"
-	"github.com/shoal-project/shoal/model/source/remote"
-	"github.com/shoal-project/shoal/model/source/s3"
+	"github.com/shoal-project/shoal/internal/source"
+	"github.com/shoal-project/shoal/internal/source/azure"
+	"github.com/shoal-project/shoal/internal/source/bucket"
+	"github.com/shoal-project/shoal/internal/source/gcs"
+	"github.com/shoal-project/shoal/internal/source/modelhub"
+	"github.com/shoal-project/shoal/internal/source/oss"
+	"github.com/shoal-project/shoal/internal/source/remote"
+	"github.com/shoal-project/shoal/internal/source/s3"
 )
 
 // ReadSecret returns the data of the Secret that a source names. It is called again when credentials have expired.

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/buckets"
+	"github.com/shoal-project/shoal/internal/source/bucket"
 )
 
 // CheckOutsideRegistry returns an *Error if a source is the folder of the built-in registry, lies in
@@ -44,12 +44,12 @@ func foldersOf(s *v1alpha1.ModelSource) []string {
 	return nil
 }
 
-func foldersAt(endpoint v1alpha1.Endpoint, bucket string, folder v1alpha1.Path) []string {
-	all := []string{folderName(bucket, string(folder))}
-	if at, err := buckets.ParseEndpoint(string(endpoint)); err == nil {
+func foldersAt(endpoint v1alpha1.Endpoint, name string, folder v1alpha1.Path) []string {
+	all := []string{folderName(name, string(folder))}
+	if at, err := bucket.ParseEndpoint(string(endpoint)); err == nil {
 		// The endpoint's path comes before the bucket, or after it if the host names the bucket.
-		all = append(all, folderName(at.Path, bucket, string(folder)))
-		all = append(all, folderName(bucket, at.Path, string(folder)))
+		all = append(all, folderName(at.Path, name, string(folder)))
+		all = append(all, folderName(name, at.Path, string(folder)))
 	}
 	return all
 }

@@ -10,10 +10,10 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/model/publish"
-	"github.com/shoal-project/shoal/model/source"
-	"github.com/shoal-project/shoal/model/source/folder"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/source"
+	"github.com/shoal-project/shoal/internal/source/folder"
 )
 
 // volume is a folder in the volume of a PersistentVolumeClaim.

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/internal/userinput"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/internal/userinput"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 // The files that Issue writes and Load reads.

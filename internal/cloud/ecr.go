@@ -12,7 +12,7 @@ import (
 	"github.com/aws/smithy-go"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 )
 
 // ECRLogin returns a new temporary login for a registry of Amazon ECR, and none for other hosts. It

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/oauth2/jwt"
 
 	"github.com/shoal-project/shoal/internal/cloud/tokencache"
-	"github.com/shoal-project/shoal/internal/userinput"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 const (

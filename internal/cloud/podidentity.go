@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/shoal-project/shoal/internal/cloud/acr"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 )
 
 // CheckPodIdentity returns a *registry.LoginError if a login for a registry of ECR or ACR would come

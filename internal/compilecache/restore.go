@@ -11,8 +11,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/messages/stuck"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 )
 
 // The init containers of a Pod have three volumes below Root.

@@ -18,8 +18,6 @@ import (
 	"strings"
 
 	"golang.org/x/net/http/httpproxy"
-
-	"github.com/shoal-project/shoal/internal/cloud/metadataguard"
 )
 
 // route is the proxy that a request takes.
@@ -83,7 +81,7 @@ func lookup(names ...string) (name, value string) {
 // credentials of its own machine in place of a metadata service.
 func isNearby(host string) bool {
 	ip, err := netip.ParseAddr(host)
-	isMetadata := err == nil && (ip.IsLinkLocalUnicast() || metadataguard.Covers(ip))
+	isMetadata := err == nil && (ip.IsLinkLocalUnicast() || IsMetadata(ip))
 	isOwnAPIServer := strings.EqualFold(host, os.Getenv("KUBERNETES_SERVICE_HOST"))
 	return isMetadata || isOwnAPIServer || host == "metadata.google.internal"
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/terminal/table"
+	"github.com/shoal-project/shoal/internal/text/table"
 )
 
 // maxClockError is how far two clocks may differ. Certificates bear two hours, so the warning comes before the failure.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 const (
@@ -42,5 +42,5 @@ func (s Spec) RewriteConfig(config []byte) ([]byte, error) {
 // namesModel also knows the paths in Hugging Face's cache, which PEFT records if the model was loaded from one.
 func namesModel(base, name string) bool {
 	base, name = strings.ToLower(strings.TrimRight(base, "/")), strings.ToLower(strings.TrimRight(name, "/"))
-	return base == name || strings.Contains(base, "/"+hubcache.HuggingFace.Folders(name)[0]+"/")
+	return base == name || strings.Contains(base, "/"+clientcache.HuggingFace.Folders(name)[0]+"/")
 }

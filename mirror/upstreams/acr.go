@@ -10,11 +10,10 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/cloud/acr"
-	"github.com/shoal-project/shoal/mirror"
 )
 
-// ACR is an instance of Alibaba Cloud Container Registry.
-type ACR struct {
+// ACRSettings is an instance of Alibaba Cloud Container Registry.
+type ACRSettings struct {
 	// InstanceID is the identifier of the instance, cri-....
 	InstanceID string `json:"instanceId"`
 	// Region is the region of the instance. The default follows from the registry's host name.
@@ -42,11 +41,11 @@ type instance struct{ id, registry string }
 const maxReplicaLogins = 100
 
 // Addresses returns the address overrides in the format of mirror.Config.Reach.
-func (o *Opener) Addresses() map[string]mirror.Upstream {
-	all := map[string]mirror.Upstream{}
+func (o *Opener) Addresses() map[string]Upstream {
+	all := map[string]Upstream{}
 	for name, address := range o.Reach {
 		scheme, host, _ := strings.Cut(address, "://")
-		all[name] = mirror.Upstream{Registry: host, PlainHTTP: scheme == "http"}
+		all[name] = Upstream{Registry: host, PlainHTTP: scheme == "http"}
 	}
 	return all
 }
@@ -66,7 +65,7 @@ func (o *Opener) ReplicaCredentials(id, registry string) (auth.CredentialFunc, e
 	if len(o.replicas) >= maxReplicaLogins {
 		return nil, fmt.Errorf("the mirror already has credentials for %d instances of ACR, which is the limit for ModelReplicas", maxReplicaLogins)
 	}
-	login, err := o.login(ACR{InstanceID: id}, registry, registry)
+	login, err := o.login(ACRSettings{InstanceID: id}, registry, registry)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +77,7 @@ func (o *Opener) ReplicaCredentials(id, registry string) (auth.CredentialFunc, e
 }
 
 // login prepares the login to the registry at host[:port]. name is the upstream's name in metrics. The caller holds mu.
-func (o *Opener) login(a ACR, host, name string) (*acr.Login, error) {
+func (o *Opener) login(a ACRSettings, host, name string) (*acr.Login, error) {
 	cfg := acr.Config{
 		InstanceID: a.InstanceID, Region: a.Region, Endpoint: a.Endpoint,
 		Registerer: prometheus.WrapRegistererWith(prometheus.Labels{"upstream": name}, o.Registerer),

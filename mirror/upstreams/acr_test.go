@@ -1,4 +1,4 @@
-package upstreams
+package upstreams_test
 
 import (
 	"bytes"
@@ -19,11 +19,12 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
-	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/testkit/acrtest"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // region is an instance of ACR, and a mirror that reads it.
@@ -57,7 +58,7 @@ func newRegion(t *testing.T) *region {
 	if err != nil {
 		t.Fatal(err)
 	}
-	background(t, r.registry.Run)
+	runUntilEnd(t, r.registry.Run)
 	for _, tag := range []string{"v1", "v2", "v3"} {
 		r.push(t, tag)
 	}
@@ -65,7 +66,7 @@ func newRegion(t *testing.T) *region {
 
 	t.Setenv("ALIBABA_CLOUD_ACCESS_KEY_ID", "AKID")
 	t.Setenv("ALIBABA_CLOUD_ACCESS_KEY_SECRET", "topsecret")
-	opener := &Opener{Registerer: prometheus.NewRegistry()}
+	opener := &upstreams.Opener{Registerer: prometheus.NewRegistry()}
 	t.Cleanup(opener.Close)
 	ups, err := opener.OpenAll([]string{fmt.Sprintf("{name: %s, address: 'http://%s', rate: 1GiB, acr: {instanceId: cri-1, region: cn-hangzhou, endpoint: '%s'}}",
 		acrName, r.registry.Addr(), alibaba.URL)})
@@ -81,15 +82,15 @@ func newRegion(t *testing.T) *region {
 			t.Error(err)
 		}
 	})
-	background(t, m.Run)
+	runUntilEnd(t, m.Run)
 	server := httptest.NewServer(m.Handler())
 	t.Cleanup(server.Close)
 	r.mirror = strings.TrimPrefix(server.URL, "http://")
 	return r
 }
 
-// background runs a server until the test ends.
-func background(t *testing.T, fn func(context.Context) error) {
+// runUntilEnd runs a server until the test ends.
+func runUntilEnd(t *testing.T, fn func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -185,7 +186,7 @@ func TestACROfReplicas(t *testing.T) {
 	t.Setenv("ALIBABA_CLOUD_ACCESS_KEY_SECRET", "topsecret")
 	alibaba := httptest.NewServer(acrtest.New(acrtest.Config{InstanceID: "cri-1", Keys: map[string]string{"AKID": "topsecret"}, Life: time.Hour}))
 	t.Cleanup(alibaba.Close)
-	logins := &Opener{Reach: map[string]string{"cr.cn-hangzhou.aliyuncs.com": alibaba.URL}, Registerer: prometheus.NewRegistry()}
+	logins := &upstreams.Opener{Reach: map[string]string{"cr.cn-hangzhou.aliyuncs.com": alibaba.URL}, Registerer: prometheus.NewRegistry()}
 	t.Cleanup(logins.Close)
 	for _, name := range []string{acrName, "models-registry-vpc.cn-hangzhou.cr.aliyuncs.com", acrName} {
 		find, err := logins.ReplicaCredentials("cri-1", name)

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/shoal-project/shoal/internal/messages/stuck"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 )
 
 // callAsKubelet makes one call with the kubelet's deadline.

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 // errReplaced ends a call when the kubelet makes another one for the same volume.
@@ -114,7 +114,7 @@ func (d *Driver) noteAnswer(v Volume, refused error) {
 // cacheMaker is a Node that can show models as caches of model hubs.
 type cacheMaker interface {
 	// MakeCache returns a folder that shows dir, the result of AwaitVolume, as a cache. It stays until ReleaseVolume.
-	MakeCache(ctx context.Context, dir, target string, c hubcache.Cache) (string, error)
+	MakeCache(ctx context.Context, dir, target string, c clientcache.Cache) (string, error)
 }
 
 // mount shows the model's folder in the layout that the volume asks for.

@@ -14,9 +14,9 @@ import (
 	orasregistry "oras.land/oras-go/v2/registry"
 
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/hubcache"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/selection"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 // Volume is a model that a Pod mounts. There are two kinds: a claim names a model of the cluster, and an inline volume
@@ -52,8 +52,8 @@ func (v Volume) isCache() bool { return v.HuggingFaceName != "" || v.ModelScopeN
 // ofAnnotation matches the name of a ModelReplica for the annotation shoal.dev/use. See modeluse.IsClaimName.
 var ofAnnotation = regexp.MustCompile(`^[^.]+\.use-[a-z0-9-]+-[0-9a-f]{16}$`)
 
-func (v Volume) cache() hubcache.Cache {
-	return hubcache.Cache{
+func (v Volume) cache() clientcache.Cache {
+	return clientcache.Cache{
 		HuggingFaceName: v.HuggingFaceName, ModelScopeName: v.ModelScopeName, Commit: v.Commit, Revision: v.Revision,
 		// Only the claims that users write have had a snapshot named after the image instead of its commit.
 		OneSnapshot: v.Inline() || ofAnnotation.MatchString(v.Model),

@@ -3,7 +3,7 @@ package csi
 import (
 	"google.golang.org/grpc/status"
 
-	"github.com/shoal-project/shoal/internal/messages/tenant"
+	"github.com/shoal-project/shoal/internal/text/tenant"
 )
 
 // withWhoActs adds who must act to an answer, which the kubelet turns into an Event of the Pod. err may be nil.

@@ -16,8 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
+	"github.com/shoal-project/shoal/internal/oci/mirrorclient"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/peer/endpoint"
 )
 

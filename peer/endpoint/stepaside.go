@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/internal/recent"
-	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
+	"github.com/shoal-project/shoal/internal/traffic/tlsbatch"
 )
 
 // This file sends containerd to the registry when a request makes no progress, whatever the cause is.

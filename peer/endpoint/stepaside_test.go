@@ -13,9 +13,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
+	"github.com/shoal-project/shoal/internal/traffic/tlsbatch"
 )
 
 // A moment is a step of a request.

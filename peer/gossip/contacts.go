@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/internal/userinput"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 // maxContacts is how many addresses of peers a node remembers. One that still answers is enough.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/userinput"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 // keyFileEvery is how often FollowKeyFile checks whether the file has changed.

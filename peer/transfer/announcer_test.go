@@ -12,11 +12,11 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/internal/transfer/patience"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/traffic/patience"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/swarm"
+	"github.com/shoal-project/shoal/peer/swarm"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/transfer/patience"
+	"github.com/shoal-project/shoal/internal/traffic/patience"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 

@@ -7,11 +7,11 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/shoal-project/shoal/internal/pullapi/mirrorclient"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/mirrorclient"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/transfer/ranges"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/traffic/ranges"
 )
 
 // readRetry pauses for about a second after the first failed read, and for about a minute after many.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/shoal-project/shoal/peer/store"
-	"github.com/shoal-project/shoal/swarm"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/peer/swarm"
 )
 
 // Layer is a layer as one of its users sees it. Its methods may be called from many goroutines.

@@ -10,11 +10,11 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/internal/transfer/patience"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/peer/store"
-	"github.com/shoal-project/shoal/swarm"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/traffic/patience"
+	"github.com/shoal-project/shoal/peer/swarm"
 	"github.com/shoal-project/shoal/tracker/client"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

@@ -9,11 +9,11 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/peer/store"
 )
 
 // TestOneTransferPerLayer: all users of a layer share its transfer, until the last one closes the layer.

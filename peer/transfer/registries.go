@@ -13,11 +13,11 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/rendezvous"
-	"github.com/shoal-project/shoal/internal/transfer/ranges"
-	"github.com/shoal-project/shoal/swarm"
+	"github.com/shoal-project/shoal/internal/traffic/ranges"
+	"github.com/shoal-project/shoal/peer/swarm"
 
 	orasregistry "oras.land/oras-go/v2/registry"
 )

@@ -13,11 +13,11 @@ import (
 	"github.com/opencontainers/go-digest"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/internal/stream"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/peer/store"
-	"github.com/shoal-project/shoal/swarm"
+	"github.com/shoal-project/shoal/peer/swarm"
 )
 
 const (

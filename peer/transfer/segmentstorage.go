@@ -6,9 +6,9 @@ import (
 	"sync"
 
 	"github.com/shoal-project/shoal/internal/bitmap"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/peer/store"
-	"github.com/shoal-project/shoal/swarm"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/peer/swarm"
 )
 
 // segmentStorage is one segment of a raw blob, as the segment's swarm sees it.

@@ -6,11 +6,11 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/store/storetest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/model"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/peer/store"
-	"github.com/shoal-project/shoal/peer/store/storetest"
 )
 
 // TestSegmentStorage runs the suite for swarm.Storage on segments of raw blobs. The store's pieces are as long as the

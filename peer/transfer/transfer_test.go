@@ -8,10 +8,10 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/store/storetest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/peer/store"
-	"github.com/shoal-project/shoal/peer/store/storetest"
 )
 
 // TestCheckWrongDigest: a layer whose sha256 is not its digest is ready only if a pieces root binds its bytes to the

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
 )
 
 // verification asks the run method of a transfer to hash its layer.

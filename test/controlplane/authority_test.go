@@ -27,7 +27,6 @@ import (
 
 	"github.com/shoal-project/shoal/controller/authority"
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/certs/nodesettings"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -132,10 +131,10 @@ func TestAuthority(t *testing.T) {
 			token("other/shoal-peer", "shoal.dev"):       http.StatusForbidden,
 			"":                                           http.StatusUnauthorized,
 		} {
-			req, answer := httptest.NewRequestWithContext(within(t), http.MethodGet, nodesettings.Path, nil), httptest.NewRecorder()
+			req, answer := httptest.NewRequestWithContext(within(t), http.MethodGet, certs.NodeSettingsPath, nil), httptest.NewRecorder()
 			req.Header.Set("Authorization", "Bearer "+bearer)
 			issuer.ServeSettings(answer, req)
-			got, err := nodesettings.Parse(answer.Body.Bytes())
+			got, err := certs.ParseNodeSettings(answer.Body.Bytes())
 			if answer.Code != want || (err == nil && got.Zone == "east") != (want == http.StatusOK) {
 				t.Errorf("status %d, want %d; zone %q, %v", answer.Code, want, got.Zone, err)
 			}

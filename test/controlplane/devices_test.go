@@ -11,8 +11,8 @@ import (
 
 	godigest "github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/draft"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/model/draft"
 	"github.com/shoal-project/shoal/test/cluster"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

@@ -19,7 +19,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
-	"github.com/shoal-project/shoal/internal/kube/gitopstest"
+	"github.com/shoal-project/shoal/internal/testkit/gitopstest"
 )
 
 // engineSuite is a running Inventory, and the cluster a, which joins and leaves in the way of the engine.

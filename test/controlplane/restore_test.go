@@ -13,11 +13,11 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/kube/velero"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // backUp returns objects as Velero restores them: without status, UIDs, owners and bindings. change
-// then sees each of them. It ignores velero.ExcludeLabel, which earlier releases did not set.
+// then sees each of them. It ignores kube.NoBackupLabel, which earlier releases did not set.
 func (s *server) backUp(t *testing.T, kinds string, change func(*unstructured.Unstructured)) string {
 	t.Helper()
 	var list unstructured.UnstructuredList
@@ -136,7 +136,7 @@ func (r *region) restoreOfOtherCluster(t *testing.T) {
 // checkBackupExclusions is the part of checkAdmission about Velero's annotation.
 func (s *server) checkBackupExclusions(t *testing.T, image string) {
 	t.Helper()
-	own := "annotations: {shoal.dev/schedule: any, " + velero.VolumesAnnotation + ": 'scratch,v1'}"
+	own := "annotations: {shoal.dev/schedule: any, " + kube.VolumesAnnotation + ": 'scratch,v1'}"
 	const inline = "volumes: [{name: a, csi: {driver: csi.shoal.dev}}, {name: b, csi: {driver: other}}"
 	for pod, want := range map[string]string{
 		vllm(own, "", "one", "two", "data", image, "example.com/other", "two"): "scratch,v0,v1,v3,v5",
@@ -157,13 +157,13 @@ func (s *server) checkBackupExclusions(t *testing.T, image string) {
 func TestChartBackups(t *testing.T) {
 	t.Parallel()
 	_, objects := render(t, chart, "--set=byName.namespaces={default}",
-		valuesFile(t, "mirror: {podAnnotations: {"+velero.VolumesAnnotation+": sidecar}}"))
+		valuesFile(t, "mirror: {podAnnotations: {"+kube.VolumesAnnotation+": sidecar}}"))
 	isNeverCopied := func(v corev1.Volume) bool {
 		return v.HostPath != nil || v.Secret != nil || v.ConfigMap != nil || v.Projected != nil || v.DownwardAPI != nil
 	}
 	var copied []string
 	for name, o := range objects {
-		excluded := strings.Split(o.Spec.Template.Annotations[velero.VolumesAnnotation], ",")
+		excluded := strings.Split(o.Spec.Template.Annotations[kube.VolumesAnnotation], ",")
 		for _, v := range o.Spec.Template.Spec.Volumes {
 			if !isNeverCopied(v) && !slices.Contains(excluded, v.Name) {
 				copied = append(copied, name+" "+v.Name)
@@ -174,7 +174,7 @@ func TestChartBackups(t *testing.T) {
 		t.Errorf("Velero copies %q", copied)
 	}
 	mirror := objects["StatefulSet/shoal-mirror"].Spec.Template
-	if got := mirror.Annotations[velero.VolumesAnnotation]; got != "sidecar,models" {
+	if got := mirror.Annotations[kube.VolumesAnnotation]; got != "sidecar,models" {
 		t.Errorf("the mirror excludes %q", got)
 	}
 }

@@ -19,8 +19,8 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/finalizer"
 	"github.com/shoal-project/shoal/controller/member"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -36,11 +36,11 @@ type installation struct {
 func TestUninstall(t *testing.T) {
 	t.Parallel()
 	s := newServer(t)
-	kube, err := kubernetes.NewForConfig(s.control.Config())
+	clients, err := kubernetes.NewForConfig(s.control.Config())
 	if err != nil {
 		t.Fatal(err)
 	}
-	i := &installation{commands: &commands{server: s, binary: shoalProgram(t)}, kube: kube, dead: []string{"n3"}}
+	i := &installation{commands: &commands{server: s, binary: shoalProgram(t)}, kube: clients, dead: []string{"n3"}}
 	s.kubectl(t, "create", "namespace", shoalNS)
 	rendered, err := exec.CommandContext(within(t), filepath.Join(tools, "helm"), "template", "shoal", "../../charts/shoal",
 		"--namespace", shoalNS, "--set", "crds.enabled=false").Output()
@@ -51,16 +51,16 @@ func TestUninstall(t *testing.T) {
 	writeFile(t, manifest, string(rendered))
 	s.kubectl(t, "apply", "-n", shoalNS, "-f", manifest)
 	s.create(t, theSample(t, "one", func(md *v1alpha1.ModelDistribution) {
-		md.Finalizers = []string{"other.dev/keeps", finalizer.Hub}
+		md.Finalizers = []string{"other.dev/keeps", kube.HubFinalizer}
 	}))
 	replica := fleetReplica()
-	replica.APIVersion, replica.Kind, replica.Finalizers = "shoal.dev/v1alpha1", "ModelReplica", []string{finalizer.Member}
+	replica.APIVersion, replica.Kind, replica.Finalizers = "shoal.dev/v1alpha1", "ModelReplica", []string{kube.MemberFinalizer}
 	must(s.replicas().Create(within(t), encode(t, replica), metav1.CreateOptions{}))(t)
 	const ready = `"conditions":[{"type":"Ready","status":"True","reason":"Done","message":"","lastTransitionTime":"2026-11-26T12:00:00Z"}]`
 	s.says(t, `{"status":{"inMemory":"2/2","nodes":{"wanted":2,"onDisk":2},`+ready+`}}`)
 	s.kubectl(t, "patch", "mdist", "one", "--subresource=status", "--type=merge", "-p", `{"status":{"phase":"Ready","observedGeneration":1,
 "summary":{"clusters":"2/2","preloaded":"2/2"},"clusters":[{"name":"hub","replica":"default.one","ready":true,"nodes":{"wanted":2}}],`+ready+`}}`)
-	d, err := kube.AppsV1().Deployments(shoalNS).Get(within(t), "shoal-controller", metav1.GetOptions{})
+	d, err := clients.AppsV1().Deployments(shoalNS).Get(within(t), "shoal-controller", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,7 +13,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote"
 
 	"github.com/shoal-project/shoal/internal/disk/hugepage"
-	"github.com/shoal-project/shoal/internal/draft"
+	"github.com/shoal-project/shoal/internal/model/draft"
 	"github.com/shoal-project/shoal/internal/testkit/disktest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )

@@ -15,11 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/store/storetest"
 	"github.com/shoal-project/shoal/internal/testkit/disktest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/peer/store"
-	"github.com/shoal-project/shoal/peer/store/storetest"
 )
 
 // scrubbed is a store with one model.

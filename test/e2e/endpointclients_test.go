@@ -20,7 +20,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/testbed/program"
 	"github.com/shoal-project/shoal/internal/testkit/tlstest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	timers "github.com/shoal-project/shoal/internal/transfer/patience"
+	timers "github.com/shoal-project/shoal/internal/traffic/patience"
 )
 
 // The tests of this file need no cluster. They run unchanged clients against the shared endpoint of a mirror.

@@ -14,7 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/shoal-project/shoal/internal/certs/nodesettings"
+	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
 	"github.com/shoal-project/shoal/internal/testkit/probe"
 	"github.com/shoal-project/shoal/test/cluster"
@@ -56,9 +56,9 @@ func TestGossip(t *testing.T) {
 	i.run(slow.Inside("tc", "qdisc", "del", "dev", "eth0", "root")...)
 
 	t.Run("Zone", func(t *testing.T) {
-		out, err := c.Nodes[0].Run(within(t), "cat", "/var/lib/shoal/certs/"+nodesettings.File)
+		out, err := c.Nodes[0].Run(within(t), "cat", "/var/lib/shoal/certs/"+certs.File)
 		must(t, err)
-		if got, err := nodesettings.Parse([]byte(out)); err != nil || got.Zone != "east" {
+		if got, err := certs.ParseNodeSettings([]byte(out)); err != nil || got.Zone != "east" {
 			t.Errorf("the node has saved the zone %q, %v", got.Zone, err)
 		}
 	})

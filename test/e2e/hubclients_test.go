@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 )
 
@@ -130,9 +130,9 @@ func (h hubClients) checkRevisions() {
 	before := fmt.Sprint(h.hub.Requests())
 
 	pod := appPod("three-models", readerImage, "", "digests")
-	mountSubPaths(pod, "branch", hubcache.HuggingFace.Folders("o/branch"))
-	mountSubPaths(pod, "tiny", hubcache.HuggingFace.Folders("o/tiny"))
-	mountSubPaths(pod, "scope", hubcache.ModelScope.Folders("o/scope-0.5"))
+	mountSubPaths(pod, "branch", clientcache.HuggingFace.Folders("o/branch"))
+	mountSubPaths(pod, "tiny", clientcache.HuggingFace.Folders("o/tiny"))
+	mountSubPaths(pod, "scope", clientcache.ModelScope.Folders("o/scope-0.5"))
 	h.finds(pod, map[string]*sample{
 		"hf:o/branch@": branch, "hf:o/branch@refs/pr/1": branch, "hf:o/branch@" + commit: branch, "hf:o/tiny@v1.0": tiny,
 		"ms:o/scope-0.5@": scope, "ms:o/scope-0.5@v2": scope, "ms:o/scope-0.5@" + scopeCommit: scope,
@@ -156,7 +156,7 @@ func (h hubClients) checkRevisions() {
 // checkHandover: a claim that a Pod uses changes to another commit, and a new Pod gets that one.
 func (h hubClients) checkHandover() {
 	old := appPod("old-version", readerImage, "", "serve")
-	mountSubPaths(old, "branch", hubcache.HuggingFace.Folders("o/branch"))
+	mountSubPaths(old, "branch", clientcache.HuggingFace.Folders("o/branch"))
 	run(h.t, h.client, old, false)
 	read := func() string {
 		return h.run("kubectl", "exec", old.Name, "--", "/testapp", "digests", "/model/models--o--branch/files/")

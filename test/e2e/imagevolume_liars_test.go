@@ -17,10 +17,10 @@ import (
 	"oras.land/oras-go/v2"
 	"oras.land/oras-go/v2/content"
 
-	"github.com/shoal-project/shoal/internal/registryserver"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/model/publish"
-	"github.com/shoal-project/shoal/model/source/folder"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/source/folder"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 )
 
 const liarsHost = "liars.example.com"

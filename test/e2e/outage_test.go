@@ -14,7 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/shoal-project/shoal/internal/kube/podmodels"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/test/cluster"
 )
@@ -107,7 +107,7 @@ func testAdmissionOutage(t *testing.T, cfg platformConfig) {
 		o.awaitText(`failed calling webhook "standby.shoal.dev"`, func() string { return o.run("kubectl", "get", "events") })
 	} else {
 		o.awaitText("CrashLoopBackOff", func() string { return o.run("kubectl", "get", "pods") })
-		o.expect(o.doctor(), "default/server-", podmodels.MissedText)
+		o.expect(o.doctor(), "default/server-", modeluse.MissedText)
 	}
 	o.run("kubectl", "annotate", "pod/plain-2", "shoal.dev/use=hf://Acme/Tiny")
 	must(t, control.Boot(within(t)))
@@ -116,7 +116,7 @@ func testAdmissionOutage(t *testing.T, cfg platformConfig) {
 	if evicted != (cfg.kubernetes != "") {
 		t.Errorf("a Pod was evicted: %t", evicted)
 	}
-	o.expect(o.doctor(), "default/plain-2: "+podmodels.MissedText)
+	o.expect(o.doctor(), "default/plain-2: "+modeluse.MissedText)
 	o.expect(o.run("bin/shoal", "explain", "pod/plain-2"), "To do: Delete the Pod")
 
 	t.Log("nothing refuses Pods after an uninstallation")
@@ -165,7 +165,7 @@ func (o *outage) scaleUp() {
 // checkAdmits tries only once.
 func (o *outage) checkAdmits(when string) {
 	o.t.Helper()
-	if pod, err := o.tryPod(annotated("default", "try", "hf://Acme/Tiny")); err != nil || podmodels.Missed(pod) {
+	if pod, err := o.tryPod(annotated("default", "try", "hf://Acme/Tiny")); err != nil || modeluse.Missed(pod) {
 		o.t.Errorf("%s, a Pod gets no model: %v", when, err)
 	}
 }

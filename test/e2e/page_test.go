@@ -12,9 +12,9 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/shoal-project/shoal/internal/terminal/table"
 	"github.com/shoal-project/shoal/internal/testkit/browser"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/text/table"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 

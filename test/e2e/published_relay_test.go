@@ -14,8 +14,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/shoal-project/shoal/internal/source/modelhub"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
-	"github.com/shoal-project/shoal/model/source/modelhub"
 )
 
 // hubRelay lets a test cluster, which has no route to the outside, read a model hub. It counts the bytes of each

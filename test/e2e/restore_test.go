@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shoal-project/shoal/internal/kube/velero"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // restoreNamespace: Velero saves a namespace with a ModelDistribution, an annotated Pod and a Pod with
@@ -39,7 +39,7 @@ func restoreNamespace(t *testing.T) {
 	}
 	v.choosesOnlyRegistry("annotations", "")
 	v.do("Backup", "claims", "includedNamespaces: ["+team+"]", "Completed")
-	u.run("kubectl", "label", "pv", "--all", velero.ExcludeLabel+"-") // as earlier releases made them
+	u.run("kubectl", "label", "pv", "--all", kube.NoBackupLabel+"-") // as earlier releases made them
 	v.do("Backup", "volumes-too", "includedNamespaces: ["+team+"]", "Completed")
 
 	loseAndRestore := func(name string) {
@@ -62,7 +62,7 @@ func restoreNamespace(t *testing.T) {
 	u.servesFiles(withName, namedFiles, named)
 
 	// Pods that are older than their claim, or than this release, lack the annotation.
-	u.run("kubectl", "annotate", "pods", "--all", "--namespace", team, velero.VolumesAnnotation+"-")
+	u.run("kubectl", "annotate", "pods", "--all", "--namespace", team, kube.VolumesAnnotation+"-")
 	v.choosesOnlyRegistry("policy", "resourcePolicy: {kind: configmap, name: shoal-volumes}")
 }
 

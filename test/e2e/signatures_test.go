@@ -11,7 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shoal-project/shoal/internal/registryserver"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 )
 
 // TestSignedModels: under an enforced policy, Pods start only with signed models. The real cosign signs in the hub's

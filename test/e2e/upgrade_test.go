@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/charts"
-	"github.com/shoal-project/shoal/internal/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
+	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 )
 
 // lastRelease is the release from which TestUpgrade upgrades, and lastVersion is its version.

@@ -25,7 +25,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
 )
 
 // Paths of the tracker's HTTP API. {key} is a Key in its text form.

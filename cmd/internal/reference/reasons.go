@@ -8,7 +8,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/shoal-project/shoal/internal/messages/stuck"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 )
 
 //go:embed reasons.yaml

@@ -15,7 +15,6 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/kube/podmodels"
 )
 
 // admittedAnnotation repeats the annotation for which a Pod got its volumes. The chart's webhook.yaml compares the two,
@@ -32,11 +31,11 @@ func NewStandby(apiServer client.Client, cfg Config) *Controller {
 // AdmitPod implements scheduling.Admitter. It creates nothing.
 func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace string) (warnings []string, err error) {
 	text := pod.Annotations[modeluse.Annotation]
-	if text == "" || c.standby && pod.Annotations[admittedAnnotation] == text && !podmodels.Missed(pod) {
+	if text == "" || c.standby && pod.Annotations[admittedAnnotation] == text && !modeluse.Missed(pod) {
 		return nil, nil
 	}
 	if off := c.cfg.checkNamespace(namespace); off != nil {
-		if c.cfg.Enforce && podmodels.Missed(pod) {
+		if c.cfg.Enforce && modeluse.Missed(pod) {
 			return nil, off
 		}
 		return []string{off.Error()}, nil

@@ -15,10 +15,9 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/controller/internal/podevent"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/messages/tenant"
+	"github.com/shoal-project/shoal/internal/text/tenant"
 )
 
 // Reasons of the Events of Pods. All but the first two are warnings.
@@ -158,7 +157,7 @@ func (e *podEvents) record(notes []note, now time.Time) (unfinished bool) {
 		if n.reason == reasonPreparing || n.reason == reasonLeftOut {
 			kind = corev1.EventTypeNormal
 		}
-		podevent.Record(e.recorder, n.pod, podevent.Event{Type: kind, Reason: n.reason, Action: key.action, Message: n.message})
+		conditions.RecordPodEvent(e.recorder, n.pod, conditions.PodEvent{Type: kind, Reason: n.reason, Action: key.action, Message: n.message})
 		e.told[key], e.sent = now, e.sent+1
 	}
 	return false

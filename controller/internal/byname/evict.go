@@ -12,8 +12,8 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 	ctrl "sigs.k8s.io/controller-runtime"
 
-	"github.com/shoal-project/shoal/controller/internal/podevent"
-	"github.com/shoal-project/shoal/internal/kube/podmodels"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
 // Before Kubernetes 1.30, a webhook cannot fail closed for annotated Pods alone. So Policy.Enforce evicts the Pods that
@@ -58,8 +58,8 @@ func (c *Controller) evictMissed(ctx context.Context, pods []corev1.Pod) (again 
 			ctrl.LoggerFrom(ctx).Error(err, "cannot evict a Pod that has missed its admission", "pod", pod.Name)
 			continue
 		}
-		podevent.Record(c.podEvents.recorder, &pod, podevent.Event{
-			Type: corev1.EventTypeWarning, Reason: "EvictedWithoutModel", Action: "Evict", Message: podmodels.MissedText,
+		conditions.RecordPodEvent(c.podEvents.recorder, &pod, conditions.PodEvent{
+			Type: corev1.EventTypeWarning, Reason: "EvictedWithoutModel", Action: "Evict", Message: modeluse.MissedText,
 		})
 	}
 	for owner := range inRound {
@@ -69,7 +69,7 @@ func (c *Controller) evictMissed(ctx context.Context, pods []corev1.Pod) (again 
 }
 
 // missedAdmission is false for a Pod whose annotation was only changed later.
-func missedAdmission(pod *corev1.Pod) bool { return len(claimsOf(pod)) == 0 && podmodels.Missed(pod) }
+func missedAdmission(pod *corev1.Pod) bool { return len(claimsOf(pod)) == 0 && modeluse.Missed(pod) }
 
 func (c *Config) mayEvict(pod *corev1.Pod) bool {
 	// A Job would count the Pod as failed. A Node owns static Pods, which never pass admission.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/controller/internal/fewest"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
 
@@ -156,7 +156,7 @@ func (p *planner) wake(r *request, md *v1alpha1.ModelDistribution) note {
 func (p *planner) makeRoom(wanted versions, fit func(versions) bool) bool {
 	spare := slices.DeleteFunc(slices.Clone(p.unused), func(u unusedModel) bool { return p.whyKept(u.md) != "" })
 	slices.SortFunc(spare, longestUnusedFirst)
-	chosen := fewest.Of(spare, func(gone []unusedModel) bool {
+	chosen := builtin.Fewest(spare, func(gone []unusedModel) bool {
 		rest := maps.Clone(wanted)
 		for _, u := range gone {
 			delete(rest, u.md.Name)

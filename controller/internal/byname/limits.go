@@ -9,7 +9,7 @@ import (
 	"github.com/docker/go-units"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/kube/helmrelease"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // maxBytes is more than any disk has. It keeps sums from overflowing.
@@ -92,7 +92,7 @@ func (p *planner) helmCommand(wanted versions, bytes int64) string {
 	if len(values) == 0 {
 		return ""
 	}
-	release := helmrelease.Release{
+	release := kube.HelmRelease{
 		Name: p.Release, Namespace: cmp.Or(p.ReleaseNamespace, p.Namespace), Subchart: p.Subchart,
 	}
 	return release.Upgrade("--set", values...)

@@ -16,7 +16,7 @@ import (
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/signature"
+	"github.com/shoal-project/shoal/internal/oci/signature"
 )
 
 // Policy is what the operator allows Pods to ask for. The zero value allows nothing.

@@ -6,8 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/controller/internal/podview"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/kube/podstatus"
 )
 
 // repeatAdmission turns the warnings of each Pod's admission into Events.
@@ -29,7 +29,7 @@ func (p *planner) tell(pod *corev1.Pod, message string) {
 
 func (p *planner) isNewOrStuck(pod *corev1.Pod) bool {
 	isNew := p.now.Sub(pod.CreationTimestamp.Time) < repeatAfter
-	isStuck := !podstatus.Is(pod, corev1.PodReady) && pod.DeletionTimestamp.IsZero()
+	isStuck := !kube.PodIs(pod, corev1.PodReady) && pod.DeletionTimestamp.IsZero()
 	return isNew || isStuck
 }
 

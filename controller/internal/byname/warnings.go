@@ -8,9 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/kube/podstatus"
-	"github.com/shoal-project/shoal/internal/messages/tenant"
+	"github.com/shoal-project/shoal/internal/text/tenant"
 )
 
 // warn passes the warnings of the packing on to the Pods that are not Ready.
@@ -22,7 +22,7 @@ func (p *planner) warn(requests []*request) {
 			continue
 		}
 		for _, pod := range r.pods {
-			if told[pod] || podstatus.Is(pod, corev1.PodReady) {
+			if told[pod] || kube.PodIs(pod, corev1.PodReady) {
 				continue
 			}
 			key := [2]string{pod.Annotations[modeluse.Annotation] + " " + pod.Annotations[modeluse.AddedAnnotation], pod.Annotations[modeluse.WeightsAnnotation]}

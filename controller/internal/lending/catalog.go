@@ -22,7 +22,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
 )
 
 const (

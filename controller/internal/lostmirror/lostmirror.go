@@ -18,7 +18,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 
-	"github.com/shoal-project/shoal/controller/internal/kubeobjects"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -92,11 +92,11 @@ func (r *replacer) checkMirror(ctx context.Context, name string) error {
 	}
 	// The claim goes first. Otherwise the next Pod would use it, and wait for a volume that the lost node has.
 	if todo.deleteClaim {
-		if err := kubeobjects.Delete(ctx, r.writer, m.claim); err != nil {
+		if err := kube.Delete(ctx, r.writer, m.claim); err != nil {
 			return fmt.Errorf("delete the claim %s: %w", m.claim.Name, err)
 		}
 	}
-	if err := kubeobjects.Delete(ctx, r.writer, m.pod, client.GracePeriodSeconds(0)); err != nil {
+	if err := kube.Delete(ctx, r.writer, m.pod, client.GracePeriodSeconds(0)); err != nil {
 		return fmt.Errorf("delete the Pod: %w", err)
 	}
 	r.cfg.Log.Warn("a mirror is replaced", "pod", name, "reason", todo.why)
@@ -106,16 +106,16 @@ func (r *replacer) checkMirror(ctx context.Context, name string) error {
 
 // observe reads the objects of a mirror. It reads the claim only if the mirror does not run on a ready node.
 func (r *replacer) observe(ctx context.Context, name string) (m mirror, err error) {
-	if m.pod, err = kubeobjects.Get[corev1.Pod](ctx, r.reader, r.cfg.Namespace, name); err != nil || m.pod == nil {
+	if m.pod, err = kube.Get[corev1.Pod](ctx, r.reader, r.cfg.Namespace, name); err != nil || m.pod == nil {
 		return m, err
 	}
 	if node := m.pod.Spec.NodeName; node != "" {
-		if m.node, err = kubeobjects.Get[corev1.Node](ctx, r.reader, "", node); err != nil || kubeobjects.NodeIsReady(m.node) {
+		if m.node, err = kube.Get[corev1.Node](ctx, r.reader, "", node); err != nil || kube.NodeIsReady(m.node) {
 			return m, err
 		}
 	}
 	if claim := claimName(m.pod); claim != "" {
-		m.claim, err = kubeobjects.Get[corev1.PersistentVolumeClaim](ctx, r.reader, r.cfg.Namespace, claim)
+		m.claim, err = kube.Get[corev1.PersistentVolumeClaim](ctx, r.reader, r.cfg.Namespace, claim)
 	}
 	return m, err
 }

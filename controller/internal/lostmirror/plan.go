@@ -5,8 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shoal-project/shoal/controller/internal/kubeobjects"
-	"github.com/shoal-project/shoal/internal/kube/podstatus"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 const (
@@ -40,7 +39,7 @@ func plan(m mirror, now time.Time) replacement {
 	}
 	// Kubernetes decides when a node is lost: it follows the Pod's tolerations, and evicts nothing if all nodes seem lost.
 	nodeIsDeleted := m.node == nil
-	evictedFromSilentNode := m.pod.DeletionTimestamp != nil && !kubeobjects.NodeIsReady(m.node)
+	evictedFromSilentNode := m.pod.DeletionTimestamp != nil && !kube.NodeIsReady(m.node)
 	if !nodeIsDeleted && !evictedFromSilentNode {
 		return replacement{}
 	}
@@ -63,7 +62,7 @@ func planUnscheduled(m mirror, now time.Time) replacement {
 	created := m.pod.CreationTimestamp.Time
 	// If the volume was made for this Pod, another one would not help, and each attempt would create one more.
 	claimIsOfEarlierPod := created.Sub(m.claim.CreationTimestamp.Time) > createdTogether
-	isStuck := podstatus.IsUnschedulable(m.pod) && now.Sub(created) > stuckAfter
+	isStuck := kube.IsUnschedulable(m.pod) && now.Sub(created) > stuckAfter
 	if isStuck && claimIsOfEarlierPod && isReplaceable(m.claim) {
 		// The volume may be on a node, or in a zone, that was removed while no controller ran.
 		return replacement{why: "no node can run it with its volume", deleteClaim: true}

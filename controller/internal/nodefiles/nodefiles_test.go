@@ -20,8 +20,8 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/peer"
 	"github.com/shoal-project/shoal/peer/peertest"
+	"github.com/shoal-project/shoal/peer/swarm"
 	"github.com/shoal-project/shoal/peer/transfer"
-	"github.com/shoal-project/shoal/swarm"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -20,7 +20,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/shoal-project/shoal/controller/clusters"
-	"github.com/shoal-project/shoal/controller/podtoken"
+	"github.com/shoal-project/shoal/controller/internal/podtoken"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/tracker/wire"
 )

@@ -20,12 +20,12 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/handler"
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/podevent"
+	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/compilecache"
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
-	"github.com/shoal-project/shoal/internal/messages/tenant"
+	"github.com/shoal-project/shoal/internal/text/tenant"
 )
 
 // Config says which Pods get compile caches.
@@ -173,5 +173,5 @@ func (c *Controller) tell(pod *corev1.Pod, message string) {
 	}
 	save := "run `shoal cache save " + pod.Name + " --namespace " + pod.Namespace + "`"
 	message = strings.Replace(message, cacheuse.SaveAdvice, save, 1)
-	podevent.Record(c.events, pod, podevent.Event{Type: kind, Reason: reason, Action: "Restore", Message: message})
+	conditions.RecordPodEvent(c.events, pod, conditions.PodEvent{Type: kind, Reason: reason, Action: "Restore", Message: message})
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/kube/podmodels"
 )
 
 // Trim removes what no loop reads from a Pod. It is the transform of the cache.
@@ -46,7 +45,7 @@ func needsDetails(p *corev1.Pod) bool {
 	component := p.Labels["app.kubernetes.io/component"]
 	return component == "peer" || component == "placeholder" ||
 		p.Status.Phase == corev1.PodPending && slices.ContainsFunc(p.Spec.Volumes, MayBeModel) ||
-		p.Annotations[modeluse.Annotation] != "" && podmodels.Missed(p)
+		p.Annotations[modeluse.Annotation] != "" && modeluse.Missed(p)
 }
 
 // MayBeModel reports whether a volume is of a kind that can show a model.

@@ -4,7 +4,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/kube/podstatus"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // storageAnnotation of the Pod is inBucket, or toBucket while it also mounts the volume to copy it.
@@ -24,7 +24,7 @@ func describeMove(cfg Config, o objects) string {
 	case !o.wantsStorage(toBucket):
 		return ""
 	case o.isRunning() && o.pod.Annotations[storageAnnotation] == toBucket &&
-		podstatus.Is(o.pod, corev1.PodReady):
+		kube.PodIs(o.pod, corev1.PodReady):
 		return "the copy of its volume is complete: set the Helm value registry.bucket.copyVolume to false"
 	}
 	return "it is copying its volume to the bucket. For errors, run " + builtin.Describe

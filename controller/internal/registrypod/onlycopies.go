@@ -12,10 +12,9 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/retained"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 )
 
 // This file finds out whether all images on the disk of a node can be had again. The ModelDistributions do not tell that
@@ -213,7 +212,7 @@ func listHolders(ctx context.Context, from client.Reader, how ...client.ListOpti
 	var images shoalv1alpha1.RetainedImageList
 	err := errors.Join(from.List(ctx, &list, how...), from.List(ctx, &images, how...))
 	for i := range images.Items {
-		if md, hasSource := retained.Distribution(&images.Items[i]); hasSource {
+		if md, hasSource := registries.RetainedDistribution(&images.Items[i]); hasSource {
 			md.Status.Registries = []v1alpha1.RegistryStatus{
 				{Reference: registries.BuiltInLocation(md).Reference(), State: v1alpha1.RegistrySynced},
 			}

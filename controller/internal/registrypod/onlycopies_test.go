@@ -19,7 +19,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/retained"
+	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
 )
 
@@ -122,7 +122,7 @@ func (w *world) retain() {
 	md := &w.models[len(w.models)-1]
 	md.Spec.ModelName, md.Spec.ModelVersion = v1alpha1.ModelName(md.Name), "v1"
 	md.Status.Revision, md.Status.Digest = "abc", digest.FromString(md.Name).String()
-	image := shoalv1alpha1.RetainedImage{Spec: shoalv1alpha1.RetainedImageSpec{Image: retained.Describe(md, nil, time.Now())}}
+	image := shoalv1alpha1.RetainedImage{Spec: shoalv1alpha1.RetainedImageSpec{Image: registries.DescribeRetained(md, nil, time.Now())}}
 	w.models, w.kept = w.models[:len(w.models)-1], append(w.kept, image)
 }
 

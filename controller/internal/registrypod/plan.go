@@ -10,9 +10,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
-	"github.com/shoal-project/shoal/controller/internal/kubeobjects"
 	"github.com/shoal-project/shoal/controller/member"
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // classPatience is how long a StorageClass may take to make a volume. A default class without its driver is common.
@@ -62,7 +62,7 @@ func (o objects) nodeTrouble() string {
 	switch {
 	case o.node == nil:
 		return "is deleted"
-	case !kubeobjects.NodeIsReady(o.node):
+	case !kube.NodeIsReady(o.node):
 		return "is not ready"
 	case o.node.Spec.Unschedulable && !o.isScheduled():
 		return "is cordoned"
@@ -124,7 +124,7 @@ func replacePod(_ Config, o objects) *step {
 	status := o.set.Status
 	isEnding := o.pod.DeletionTimestamp != nil
 	nodeIsDeleted := o.isScheduled() && o.node == nil
-	cannotEnd := isEnding && o.isScheduled() && !kubeobjects.NodeIsReady(o.node)
+	cannotEnd := isEnding && o.isScheduled() && !kube.NodeIsReady(o.node)
 	isOutdated := status.ObservedGeneration == o.set.Generation &&
 		o.pod.Labels[appsv1.StatefulSetRevisionLabel] != status.UpdateRevision
 	holdsDeletedClaim := o.isScheduled() && o.claim != nil && o.claim.DeletionTimestamp != nil

@@ -25,8 +25,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/manager"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/kubeobjects"
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
@@ -137,21 +137,21 @@ func (k *Keeper) takeStep(ctx context.Context) objects {
 func (k *Keeper) observe(ctx context.Context) (o objects, err error) {
 	o.now = time.Now()
 	var errs [6]error
-	o.set, errs[0] = kubeobjects.Get[appsv1.StatefulSet](ctx, k.reader, k.cfg.Namespace, builtin.Name)
-	o.pod, errs[1] = kubeobjects.Get[corev1.Pod](ctx, k.reader, k.cfg.Namespace, builtin.Pod)
-	o.claim, errs[2] = kubeobjects.Get[corev1.PersistentVolumeClaim](ctx, k.reader, k.cfg.Namespace, builtin.Name)
+	o.set, errs[0] = kube.Get[appsv1.StatefulSet](ctx, k.reader, k.cfg.Namespace, builtin.Name)
+	o.pod, errs[1] = kube.Get[corev1.Pod](ctx, k.reader, k.cfg.Namespace, builtin.Pod)
+	o.claim, errs[2] = kube.Get[corev1.PersistentVolumeClaim](ctx, k.reader, k.cfg.Namespace, builtin.Name)
 	volume := builtin.Name
 	if o.claim != nil && o.claim.Spec.VolumeName != "" {
 		volume = o.claim.Spec.VolumeName
 	}
-	o.volume, errs[3] = kubeobjects.Get[corev1.PersistentVolume](ctx, k.reader, "", volume)
+	o.volume, errs[3] = kube.Get[corev1.PersistentVolume](ctx, k.reader, "", volume)
 	if o.wantsStorage(inBucket) {
 		o.hasUnusedClaim, o.claim, o.volume = o.claim != nil, nil, nil
 	}
 	if node := o.nodeName(); node != "" {
-		o.node, errs[4] = kubeobjects.Get[corev1.Node](ctx, k.reader, "", node)
+		o.node, errs[4] = kube.Get[corev1.Node](ctx, k.reader, "", node)
 		if o.onNodeDisk() && !o.isRunning() {
-			o.drivers, errs[5] = kubeobjects.Get[storagev1.CSINode](ctx, k.reader, "", node)
+			o.drivers, errs[5] = kube.Get[storagev1.CSINode](ctx, k.reader, "", node)
 		}
 	}
 	return o, errors.Join(errs[:]...)
@@ -164,9 +164,9 @@ func (k *Keeper) apply(ctx context.Context, todo *step) (err error) {
 	case todo.change != nil:
 		err = k.writer.Patch(ctx, todo.change, client.MergeFromWithOptions(todo.before, client.MergeFromWithOptimisticLock{}))
 	case todo.force:
-		err = kubeobjects.Delete(ctx, k.writer, todo.remove, client.GracePeriodSeconds(0))
+		err = kube.Delete(ctx, k.writer, todo.remove, client.GracePeriodSeconds(0))
 	default:
-		err = kubeobjects.Delete(ctx, k.writer, todo.remove)
+		err = kube.Delete(ctx, k.writer, todo.remove)
 	}
 	switch {
 	case apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err): // the next check sees the change

@@ -6,7 +6,7 @@ import (
 	"context"
 
 	"github.com/shoal-project/shoal/internal/cloud"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
 )
 
 // Scope says for whom and how a source is read.

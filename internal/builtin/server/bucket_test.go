@@ -20,8 +20,8 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/testkit/s3store"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
@@ -48,7 +48,7 @@ func (f *fixture) addBucket() {
 	f.store = s3store.New()
 	front := httptest.NewServer(f.store)
 	f.t.Cleanup(front.Close)
-	f.bucket = &bucket.Config{URL: "s3://models/shoal", Endpoint: front.URL, Limit: 1 << 40, Handover: time.Nanosecond}
+	f.bucket = &bucketstore.Config{URL: "s3://models/shoal", Endpoint: front.URL, Limit: 1 << 40, Handover: time.Nanosecond}
 }
 
 func newBucketFixture(t *testing.T) *fixture {
@@ -234,7 +234,7 @@ func TestOldRegistryReturns(t *testing.T) {
 		}
 	}
 	f.bucket.Pod = "old"
-	if _, err := New(t.Context(), f.config()); !errors.Is(err, bucket.ErrReplaced) {
+	if _, err := New(t.Context(), f.config()); !errors.Is(err, bucketstore.ErrReplaced) {
 		t.Errorf("a restart in the old Pod: %v", err)
 	}
 }

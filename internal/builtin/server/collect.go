@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
+	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
 )
 
 // distribution has a garbage collector, but it needs a stopped registry, and deletes the layers of interrupted uploads.
@@ -24,7 +24,7 @@ const (
 	recheckStep = 2
 )
 
-// Run collects garbage until ctx ends, or until it returns bucket.ErrReplaced.
+// Run collects garbage until ctx ends, or until it returns bucketstore.ErrReplaced.
 func (s *Server) Run(ctx context.Context) error {
 	tick := time.NewTicker(collectInterval)
 	defer tick.Stop()
@@ -41,7 +41,7 @@ func (s *Server) Run(ctx context.Context) error {
 		case now := <-tidy.C:
 			s.tidy(ctx, now)
 		case <-owner.C:
-			if err := s.layout.checkOwner(ctx); errors.Is(err, bucket.ErrReplaced) {
+			if err := s.layout.checkOwner(ctx); errors.Is(err, bucketstore.ErrReplaced) {
 				return err
 			}
 		}

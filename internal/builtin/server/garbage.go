@@ -10,7 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
+	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
 )
 
 // This file decides what may be deleted. A list only proposes candidates, or saves one by showing
@@ -98,7 +98,7 @@ func (f *findings) addTags(ctx context.Context, l layout, repository string, tag
 		if err != nil {
 			return err
 		}
-		if mayHaveUnknownTag := evidence != bucket.Recorded; mayHaveUnknownTag {
+		if mayHaveUnknownTag := evidence != bucketstore.Recorded; mayHaveUnknownTag {
 			m.wanted[subject] = true
 		}
 	}
@@ -162,7 +162,7 @@ func (f *findings) addUploads(ctx context.Context, l layout, repository string) 
 // placeFor returns where an unwanted link or upload belongs.
 func (f *findings) placeFor(ctx context.Context, l layout, folder string) (*garbage, error) {
 	evidence, err := l.evidence(ctx, folder)
-	if allTagsAreKnown := evidence == bucket.Recorded; allTagsAreKnown {
+	if allTagsAreKnown := evidence == bucketstore.Recorded; allTagsAreKnown {
 		return &f.proven, err
 	}
 	return &f.unproven, err
@@ -202,9 +202,9 @@ func (l layout) findLooseBlobs(ctx context.Context, keptLinks map[string]digest.
 		if err != nil {
 			return nil, nil, err
 		}
-		if hasNoLink := evidence == bucket.Recorded; hasNoLink {
+		if hasNoLink := evidence == bucketstore.Recorded; hasNoLink {
 			proven = append(proven, d)
-		} else if evidence != bucket.Linked {
+		} else if evidence != bucketstore.Linked {
 			unproven = append(unproven, d)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/distribution/distribution/v3/registry/storage/driver"
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
+	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
 )
 
 // layout is the registry's folder in a volume or a bucket. distribution describes its part in
@@ -29,7 +29,7 @@ import (
 // A link is a file with a digest. A bucket also has records, because its lists may lack anything.
 type layout struct {
 	files  driver.StorageDriver
-	bucket *bucket.Bucket // the same as files, or nil for a volume
+	bucket *bucketstore.Bucket // the same as files, or nil for a volume
 }
 
 const (
@@ -249,7 +249,7 @@ func (l layout) sizeOf(ctx context.Context, folder string) (int64, error) {
 	return info.Size(), nil
 }
 
-// checkOwner is bucket.Bucket.CheckOwner. A volume attaches to one node at a time.
+// checkOwner is bucketstore.Bucket.CheckOwner. A volume attaches to one node at a time.
 func (l layout) checkOwner(ctx context.Context) error {
 	if l.bucket == nil {
 		return nil

@@ -8,24 +8,24 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
+	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
 )
 
 // These methods use the records of a bucket, and keep them right during deletions. A volume needs
 // none: a file system reads the whole folder or fails.
 
-// evidence is bucket.Bucket.Evidence, for something that has no listed user.
-func (l layout) evidence(ctx context.Context, folder string) (bucket.Evidence, error) {
+// evidence is bucketstore.Bucket.Evidence, for something that has no listed user.
+func (l layout) evidence(ctx context.Context, folder string) (bucketstore.Evidence, error) {
 	if l.bucket == nil {
-		return bucket.Recorded, nil
+		return bucketstore.Recorded, nil
 	}
 	return l.bucket.Evidence(ctx, folder)
 }
 
 // contents returns what a repository may have besides what its lists show.
-func (l layout) contents(ctx context.Context, repository string) (bucket.Contents, error) {
+func (l layout) contents(ctx context.Context, repository string) (bucketstore.Contents, error) {
 	if l.bucket == nil {
-		return bucket.Contents{}, nil
+		return bucketstore.Contents{}, nil
 	}
 	return l.bucket.Contents(ctx, repository)
 }
@@ -35,7 +35,7 @@ func (l layout) rememberTag(ctx context.Context, repository, tag string) error {
 	if l.bucket == nil {
 		return nil
 	}
-	return l.bucket.Remember(ctx, repository, bucket.Contents{Tags: []string{tag}})
+	return l.bucket.Remember(ctx, repository, bucketstore.Contents{Tags: []string{tag}})
 }
 
 // deleteFile deletes a file, if it exists.
@@ -71,7 +71,7 @@ func (l layout) deleteGarbage(ctx context.Context, repository string, g garbage)
 	if err := l.unlink(ctx, layers); err != nil || l.bucket == nil {
 		return err
 	}
-	deleted := bucket.Contents{Tags: g.tags, Manifests: slices.Collect(maps.Values(manifests))}
+	deleted := bucketstore.Contents{Tags: g.tags, Manifests: slices.Collect(maps.Values(manifests))}
 	return l.bucket.Forget(ctx, repository, deleted)
 }
 

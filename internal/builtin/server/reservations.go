@@ -15,7 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/recent"
-	"github.com/shoal-project/shoal/internal/terminal/table"
+	"github.com/shoal-project/shoal/internal/text/table"
 )
 
 const (

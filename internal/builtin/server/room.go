@@ -13,7 +13,7 @@ import (
 	orasregistry "oras.land/oras-go/v2/registry"
 
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
+	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
 )
 
 // This file tells the hub what a collection would free if some tags were gone. If in doubt, it counts less.
@@ -132,7 +132,7 @@ func (l layout) sharesOf(ctx context.Context, r release) ([]builtin.Share, error
 		if err != nil {
 			return nil, err
 		}
-		if !r.links[folder] || evidence != bucket.Recorded {
+		if !r.links[folder] || evidence != bucketstore.Recorded {
 			delete(r.holders, d)
 		}
 	}

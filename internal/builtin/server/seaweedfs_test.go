@@ -12,7 +12,7 @@ import (
 
 	"github.com/distribution/distribution/v3/registry/storage/driver"
 
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
+	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
 	"github.com/shoal-project/shoal/internal/testkit/seaweedtest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
@@ -44,7 +44,7 @@ func TestHistoriesOnSeaweedFS(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			f := newFixture(t)
-			f.bucket = &bucket.Config{URL: fmt.Sprint("s3://models/shoal", seed), Limit: 1 << 40, Handover: time.Nanosecond}
+			f.bucket = &bucketstore.Config{URL: fmt.Sprint("s3://models/shoal", seed), Limit: 1 << 40, Handover: time.Nanosecond}
 			h := newHistory(f, store, seed)
 			other := h.client.push("a/a", "v1", manifestOf("other"))
 			for i := range 1000 {

@@ -35,10 +35,10 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
+	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
 	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
 )
 
 // Config configures a Server.
@@ -48,7 +48,7 @@ type Config struct {
 	// Room returns how many more bytes may be stored in Dir. It is called often.
 	Room func() (int64, error)
 	// Bucket has the images instead, unless it is nil. New copies those of Dir there, if that is set.
-	Bucket *bucket.Config
+	Bucket *bucketstore.Config
 	// Logins checks user names and passwords.
 	Logins Logins
 	// Registerer and Log may be nil.

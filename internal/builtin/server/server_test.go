@@ -23,16 +23,16 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
+	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/disk/format"
+	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/source/folder"
 	"github.com/shoal-project/shoal/internal/testkit/s3store"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
-	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
-	"github.com/shoal-project/shoal/model/publish"
-	"github.com/shoal-project/shoal/model/source/folder"
+	"github.com/shoal-project/shoal/internal/traffic/tlsbatch"
 )
 
 // fixture is a registry behind TLS, on a disk of a given capacity. The login "a@v1" may write a/model:v1, and so on.
@@ -49,7 +49,7 @@ type fixture struct {
 	addr     string
 	// store and bucket are nil for a registry on a volume.
 	store  *s3store.Server
-	bucket *bucket.Config
+	bucket *bucketstore.Config
 	// before is called before each request, unless it is nil.
 	before atomic.Pointer[func(*http.Request)]
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
 	"github.com/shoal-project/shoal/internal/stream"
-	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
 )
 
 // A login with builtin.Grant.Signs may write two tags, which list the signatures of its image, and may only extend
@@ -44,7 +43,7 @@ func listsSignatures(tag string) bool {
 func peekSignatureList(r *http.Request) (list signatureList, err error) {
 	raw, err := stream.ReadAll(r.Body, maxManifest)
 	if err == nil {
-		err = jsonlimit.Unmarshal(raw, &list, jsonlimit.InManifest)
+		err = stream.UnmarshalJSON(raw, &list, stream.ValuesInManifest)
 	}
 	if err != nil {
 		return list, &refusal{http.StatusBadRequest, "MANIFEST_INVALID", err.Error()}
@@ -103,7 +102,7 @@ func (l layout) readSignatureList(ctx context.Context, to target) (list signatur
 	}
 	raw, err := l.files.GetContent(ctx, l.blob(d))
 	if err == nil {
-		err = jsonlimit.Unmarshal(raw, &list, jsonlimit.InManifest)
+		err = stream.UnmarshalJSON(raw, &list, stream.ValuesInManifest)
 	}
 	return list, err
 }

@@ -13,11 +13,11 @@ import (
 	"github.com/distribution/distribution/v3/registry/storage/driver/filesystem"
 
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/builtin/bucket"
+	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
 	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/disk/format"
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/traffic/tlsbatch"
 )
 
 var marker = format.Marker{Name: format.File, Version: 1}
@@ -47,7 +47,7 @@ func (s *Server) openVolume(ctx context.Context) (_ space, err error) {
 
 // openBucket is openVolume for a bucket.
 func (s *Server) openBucket(ctx context.Context) (space, error) {
-	b, err := bucket.Open(ctx, *s.cfg.Bucket, marker.Version)
+	b, err := bucketstore.Open(ctx, *s.cfg.Bucket, marker.Version)
 	if err != nil {
 		return space{}, err
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/compilecache"
-	"github.com/shoal-project/shoal/internal/kube/helper"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 const (
@@ -99,7 +99,7 @@ func (r Restorer) Inject(spec *corev1.PodSpec, engine *corev1.Container, cache *
 	}
 	spec.InitContainers = slices.Insert(spec.InitContainers, 0, check, restore)
 	spec.Volumes = append(spec.Volumes, volumes(versions)...)
-	helper.AddPullSecrets(spec, r.PullSecrets)
+	kube.AddPullSecrets(spec, r.PullSecrets)
 	return nil
 }
 
@@ -151,7 +151,7 @@ func helperOf(engine *corev1.Container, name string) corev1.Container {
 		needs.Requests[corev1.ResourceCPU], needs.Limits[corev1.ResourceCPU] = less, less
 	}
 	return corev1.Container{
-		Name: name, SecurityContext: helper.SecurityOf(engine), Resources: needs,
+		Name: name, SecurityContext: kube.SecurityOf(engine), Resources: needs,
 		Env: []corev1.EnvVar{{Name: "NVIDIA_VISIBLE_DEVICES", Value: "void"}}, // CUDA's images ask for all GPUs of the node
 	}
 }

@@ -8,8 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/selection"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 // resolverVariable names the folder in which vLLM looks for adapters.
@@ -98,7 +98,7 @@ func (c *container) servedAs(m Model) string {
 		return m.Name
 	}
 	cache := c.value(clients[HuggingFace].variable)
-	return path.Join(cache, hubcache.HuggingFace.Folders(m.Name)[0], "snapshots", selection.CommitPlaceholder)
+	return path.Join(cache, clientcache.HuggingFace.Folders(m.Name)[0], "snapshots", selection.CommitPlaceholder)
 }
 
 func (c *container) value(variable string) string {

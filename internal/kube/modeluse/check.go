@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 // These rules are at least as strict as those of the API's fields, so a mistake shows before there is a
@@ -132,7 +132,7 @@ func (m Model) checkName() error {
 	switch {
 	case strings.ContainsAny(m.Name, ":?"):
 		return errors.New("the name has ':' or '?': write OWNER/NAME@REVISION, or OWNER/NAME:QUANTIZATION for a GGUF file")
-	case !hubcache.ValidName(m.Name) || len(m.Name) > longest || m.Kind == ModelScope && !hasSlash:
+	case !clientcache.ValidName(m.Name) || len(m.Name) > longest || m.Kind == ModelScope && !hasSlash:
 		return fmt.Errorf("%.100q is not OWNER/NAME", m.Name)
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 // plainFolder has a folder with the files of each model. Its name differs between models, because transformers 4
@@ -19,7 +19,7 @@ const plainFolder = "/shoal/models"
 
 // client is how the programs of a container find the models of a model hub.
 type client struct {
-	hub hubcache.Hub
+	hub clientcache.Hub
 	// variable names the cache. Its value is folder, unless the container has set it.
 	variable, folder string
 	// overrides are variables that some programs prefer. Admission cannot see whether an image sets them, so each gets
@@ -39,7 +39,7 @@ type client struct {
 
 var clients = map[Kind]client{
 	HuggingFace: {
-		hub: hubcache.HuggingFace, variable: "HF_HUB_CACHE", folder: "/shoal/huggingface",
+		hub: clientcache.HuggingFace, variable: "HF_HUB_CACHE", folder: "/shoal/huggingface",
 		// HF_HOME is not among them: programs write their tokens and the code of models there.
 		overrides: []string{"HUGGINGFACE_HUB_CACHE", "TRANSFORMERS_CACHE", "SENTENCE_TRANSFORMERS_HOME", "LLAMA_CACHE"},
 		// fastembed and LlamaIndex pass folders of their own to huggingface_hub. None is needed for timm, diffusers, peft,
@@ -52,7 +52,7 @@ var clients = map[Kind]client{
 		endpoint: EndpointVariable, site: "https://huggingface.co", short: "huggingface",
 	},
 	ModelScope: {
-		hub: hubcache.ModelScope, variable: "MODELSCOPE_CACHE", folder: "/shoal/modelscope",
+		hub: clientcache.ModelScope, variable: "MODELSCOPE_CACHE", folder: "/shoal/modelscope",
 		// This client has no variable that makes it offline. vLLM passes HF_HUB_OFFLINE on to it.
 		settings: []corev1.EnvVar{
 			{Name: offlineVariable, Value: "1"},

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shoal-project/shoal/internal/kube/helper"
+	"github.com/shoal-project/shoal/internal/kube"
 )
 
 // A sidecar runs in the image of its container, with the same user, mounts and network settings. So it sees what
@@ -59,7 +59,7 @@ func (a Admission) sidecarOf(p *program, listed []Model, port int32) corev1.Cont
 	return corev1.Container{
 		Name: client.sidecarName(port), Image: p.Image, ImagePullPolicy: p.ImagePullPolicy, WorkingDir: p.WorkingDir,
 		Command: command, Args: args, EnvFrom: slices.Clone(p.EnvFrom), Env: env, VolumeMounts: mounts,
-		RestartPolicy: new(corev1.ContainerRestartPolicyAlways), SecurityContext: helper.SecurityOf(p.Container),
+		RestartPolicy: new(corev1.ContainerRestartPolicyAlways), SecurityContext: kube.SecurityOf(p.Container),
 		Resources: a.Endpoint.resourcesFor(p.container), TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 		// The next container starts when this hook has ended. With a startup probe, it would wait for the next probe.
 		Lifecycle: &corev1.Lifecycle{PostStart: &corev1.LifecycleHandler{

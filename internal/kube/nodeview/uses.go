@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/terminal/table"
+	"github.com/shoal-project/shoal/internal/text/table"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -71,7 +71,7 @@ func TestPackagesOfArchitecture(t *testing.T) {
 			}
 		}
 	}
-	for _, dir := range []string{"api", "charts", "cmd", "controller", "mirror", "model", "peer", "swarm", "tracker"} {
+	for _, dir := range []string{"api", "charts", "cmd", "controller", "mirror", "internal/model", "internal/source", "peer", "tracker"} {
 		for _, pkg := range packagesBelow(t, dir) {
 			if !named[pkg] && !strings.HasSuffix(pkg, "test") { // peertest, storetest
 				t.Errorf("docs/architecture.md lacks the package %s", pkg)

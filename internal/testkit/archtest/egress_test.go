@@ -15,17 +15,17 @@ import (
 // directClients are the packages that may create an http.Transport without egress.Follow, and whom they call with it.
 var directClients = map[string]string{
 	"cmd/shoal/internal/eviction":   "the kubelet of the node",
-	"controller/clusters":           "API servers, with the Proxy that package apiproxy has chosen",
+	"controller/clusters":           "API servers, with the Proxy that kube.FollowProxyRule has chosen",
 	"controller/internal/nodefiles": "peers",
 	"controller/packing":            "the hub",
 	"internal/builtin":              "the built-in registry",
 	"internal/builtin/server":       "the built-in registry and the hub",
 	"internal/certs":                "the controller",
 	"internal/prefetch":             "mirrors",
-	"internal/registry":             "mirrors and the built-in registry; it calls egress.Follow for other registries",
+	"internal/oci/registry":         "mirrors and the built-in registry; it calls egress.Follow for other registries",
 	"peer/gossip":                   "peers",
 	"peer/internal/vouch":           "peers",
-	"swarm":                         "peers",
+	"peer/swarm":                    "peers",
 	"tracker/client":                "the tracker",
 }
 

@@ -15,7 +15,7 @@ const (
 	maxLayerFunctions = 40
 	maxFunctionLines  = 60
 	// storePackage may occur several times in the table, because mirror and nodes both store a layer.
-	storePackage = "peer/store"
+	storePackage = "internal/store"
 )
 
 // step is a row of the table in docs/one-layer.md. An empty package cell repeats the one above.
@@ -118,11 +118,11 @@ func TestCheckSteps(t *testing.T) {
 		steps []step
 		want  string // part of the first error; "" for none
 	}{
-		"good":                    {[]step{{"model", "PieceLength"}, {storePackage, "Open"}, {"swarm", "New"}, {storePackage, "Open"}}, ""},
+		"good":                    {[]step{{"internal/model", "PieceLength"}, {storePackage, "Open"}, {"peer/swarm", "New"}, {storePackage, "Open"}}, ""},
 		"an unknown package":      {[]step{{"models", "PieceLength"}}, "no such package"},
-		"an unknown function":     {[]step{{"model", "Piece"}}, "no function Piece"},
+		"an unknown function":     {[]step{{"internal/model", "Piece"}}, "no function Piece"},
 		"a test's function":       {[]step{own}, "no function matches"},
-		"a package entered twice": {[]step{{"model", "PieceLength"}, {"swarm", "New"}, {"model", "PieceLength"}}, "entered again at PieceLength"},
+		"a package entered twice": {[]step{{"internal/model", "PieceLength"}, {"peer/swarm", "New"}, {"internal/model", "PieceLength"}}, "entered again at PieceLength"},
 		"too many functions":      {make([]step, maxLayerFunctions+1), "at most 40"},
 	} {
 		t.Run(name, func(t *testing.T) {

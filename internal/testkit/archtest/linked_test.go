@@ -27,7 +27,7 @@ func dependencies(t *testing.T, pattern string) map[string][]string {
 }
 
 func isTestHelper(path string) bool {
-	return matches(path, []string{"./internal/testkit/...", "./internal/registryserver"}) ||
+	return matches(path, []string{"./internal/testkit/..."}) ||
 		strings.HasPrefix(path, "./") && strings.HasSuffix(path, "test")
 }
 
@@ -46,7 +46,6 @@ func TestProgramsLinkNoTestHelper(t *testing.T) {
 func TestInternalImportsNoComponent(t *testing.T) {
 	shared := []string{
 		"./internal/...", "./api/...",
-		"./model", "./model/internal/...", "./model/source", "./model/source/...",
 		"./tracker/wire", "./tracker/client", "./tracker/internal/delta",
 	}
 	for importer, paths := range dependencies(t, "./internal/...") {

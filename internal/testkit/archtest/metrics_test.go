@@ -22,7 +22,7 @@ var (
 // TestMetricsAreDocumented compares docs/monitoring.md with the metrics in the source.
 func TestMetricsAreDocumented(t *testing.T) {
 	var built []string
-	for _, dir := range []string{"internal", "mirror", "tracker", "swarm", "peer", "controller", "cmd"} {
+	for _, dir := range []string{"internal", "mirror", "tracker", "peer", "controller", "cmd"} {
 		err := filepath.WalkDir(filepath.Join(root, dir), func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 				return err

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"net/http"
 
+	"github.com/shoal-project/shoal/internal/model/xethash"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
-	"github.com/shoal-project/shoal/internal/xethash"
 )
 
 // Habits are the ways in which a server with Hugging Face's API can differ from it. The zero value has none.

@@ -10,8 +10,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // Caller is the sender of a request. If Config.Identify is nil, callers are unknown, and may read everything that the
@@ -25,7 +25,7 @@ type Caller struct {
 type decisionKey struct {
 	version int // of the desired images
 	cluster string
-	repo    registries.Repository
+	repo    upstreams.Repository
 	kind    pullapi.Kind
 	what    string
 }
@@ -33,7 +33,7 @@ type decisionKey struct {
 // podRead is a blob that a node reads because its registry gives it to one of the node's Pods.
 type podRead struct {
 	node   certs.Identity
-	repo   registries.Repository
+	repo   upstreams.Repository
 	digest digest.Digest
 }
 
@@ -48,7 +48,7 @@ const (
 )
 
 // DeniedError says that a node may not read an image, although the mirror could.
-type DeniedError struct{ repo registries.Repository }
+type DeniedError struct{ repo upstreams.Repository }
 
 // Error implements error.
 func (e *DeniedError) Error() string {
@@ -62,7 +62,7 @@ func (e *DeniedError) Error() string {
 //  3. public images.
 //
 // The error is a *DeniedError, or says why upstream does not send the image.
-func (c *Checker) AuthorizeNode(ctx context.Context, who Caller, repo registries.Repository, target pullapi.Target) (registries.Repository, error) {
+func (c *Checker) AuthorizeNode(ctx context.Context, who Caller, repo upstreams.Repository, target pullapi.Target) (upstreams.Repository, error) {
 	if !who.Known || c.cfg.AwaitDesired == nil {
 		if desired, _ := c.desired.imagesOf(nil, repo); len(desired) > 0 {
 			return repo.As(desired[0].account), nil
@@ -77,14 +77,14 @@ func (c *Checker) AuthorizeNode(ctx context.Context, who Caller, repo registries
 		return repo.As(*allowed), nil
 	}
 	if target.Kind == pullapi.Tags {
-		return repo.As(registries.Anonymous), nil
+		return repo.As(upstreams.Anonymous), nil
 	}
 	if a, ok := c.accountForPodRead(who, repo, target); ok && !isList {
 		return repo.As(a), nil
 	}
-	publicErr := c.checkReadable(ctx, repo.As(registries.Anonymous), target)
+	publicErr := c.checkReadable(ctx, repo.As(upstreams.Anonymous), target)
 	if publicErr == nil {
-		return repo.As(registries.Anonymous), nil
+		return repo.As(upstreams.Anonymous), nil
 	}
 	if desiredErr == nil {
 		// The node may know a new model before the mirror does.
@@ -106,9 +106,9 @@ func (c *Checker) AuthorizeNode(ctx context.Context, who Caller, repo registries
 		return repo, signatureErr
 	case desiredErr != nil:
 		return repo, desiredErr
-	case isList && registries.Refused(publicErr) && c.checkReadable(ctx, repo.As(registries.Anonymous), asked) == nil:
-		return repo.As(registries.Anonymous), nil // a public repository may have signatures without their image
-	case registries.Refused(publicErr):
+	case isList && upstreams.Refused(publicErr) && c.checkReadable(ctx, repo.As(upstreams.Anonymous), asked) == nil:
+		return repo.As(upstreams.Anonymous), nil // a public repository may have signatures without their image
+	case upstreams.Refused(publicErr):
 		return repo, &DeniedError{repo}
 	}
 	return repo, publicErr
@@ -116,7 +116,7 @@ func (c *Checker) AuthorizeNode(ctx context.Context, who Caller, repo registries
 
 // accountForDesired returns the account with which a node may read target, if a model of the node's cluster needs
 // target. Otherwise it returns nil. The error says why a desired image in this repository cannot be read.
-func (c *Checker) accountForDesired(ctx context.Context, who Caller, repo registries.Repository, target pullapi.Target) (*registries.Account, error) {
+func (c *Checker) accountForDesired(ctx context.Context, who Caller, repo upstreams.Repository, target pullapi.Target) (*upstreams.Account, error) {
 	desired, version := c.desired.imagesOf(&who.Cluster, repo)
 	if len(desired) == 0 {
 		return nil, nil //nolint:nilnil // nil means that no model needs it
@@ -147,13 +147,13 @@ func (c *Checker) accountForDesired(ctx context.Context, who Caller, repo regist
 
 // refusedLast moves the images whose account may not read target to the end. Several namespaces can
 // name a repository, and the expired login of one must not hide that of another.
-func (c *Checker) refusedLast(ctx context.Context, repo registries.Repository, all []desiredImage, target pullapi.Target) []desiredImage {
+func (c *Checker) refusedLast(ctx context.Context, repo upstreams.Repository, all []desiredImage, target pullapi.Target) []desiredImage {
 	several := slices.ContainsFunc(all, func(image desiredImage) bool { return image.account != all[0].account })
 	if !several || target.Kind == pullapi.Tags {
 		return all
 	}
 	var others, refused []desiredImage
-	isRefused := map[registries.Account]bool{}
+	isRefused := map[upstreams.Account]bool{}
 	for _, image := range all {
 		if _, asked := isRefused[image.account]; !asked {
 			isRefused[image.account] = c.isRefused(ctx, repo.As(image.account), target)
@@ -168,19 +168,19 @@ func (c *Checker) refusedLast(ctx context.Context, repo registries.Repository, a
 }
 
 // isRefused asks by digest, because the accounts of a cluster share what the mirror knows about tags.
-func (c *Checker) isRefused(ctx context.Context, repo registries.Repository, target pullapi.Target) bool {
+func (c *Checker) isRefused(ctx context.Context, repo upstreams.Repository, target pullapi.Target) bool {
 	if _, isDigest := target.Digest(); !isDigest {
 		manifest, err := c.cfg.Manifests.Manifest(ctx, repo, target.Reference)
 		if err != nil {
-			return registries.Refused(err)
+			return upstreams.Refused(err)
 		}
 		target.Reference = manifest.Digest.String()
 	}
-	return registries.Refused(c.checkReadable(ctx, repo, target))
+	return upstreams.Refused(c.checkReadable(ctx, repo, target))
 }
 
 // accountForPodRead returns the account with which a node may read target for one of its Pods.
-func (c *Checker) accountForPodRead(who Caller, repo registries.Repository, target pullapi.Target) (a registries.Account, ok bool) {
+func (c *Checker) accountForPodRead(who Caller, repo upstreams.Repository, target pullapi.Target) (a upstreams.Account, ok bool) {
 	d, isDigest := target.Digest()
 	if !isDigest {
 		return "", false
@@ -194,7 +194,7 @@ func (c *Checker) accountForPodRead(who Caller, repo registries.Repository, targ
 }
 
 // checkReadable returns an error if upstream does not let the repository's account read target.
-func (c *Checker) checkReadable(ctx context.Context, repo registries.Repository, target pullapi.Target) error {
+func (c *Checker) checkReadable(ctx context.Context, repo upstreams.Repository, target pullapi.Target) error {
 	if target.Kind == pullapi.Manifests {
 		_, err := c.cfg.Manifests.Manifest(ctx, repo, target.Reference)
 		return err

@@ -6,19 +6,19 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/recent"
+	"github.com/shoal-project/shoal/mirror/internal/background"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/mirror/internal/writebehind"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // Config configures a Checker.
 type Config struct {
 	// File stores the desired images, without credentials, for a restart while the tracker is down.
 	File      string
-	Writer    *writebehind.Files // writes File
-	Upstreams *registries.Set
-	Logins    *registries.Logins
+	Writer    *background.Files // writes File
+	Upstreams *upstreams.Set
+	Logins    *upstreams.Logins
 	Manifests *manifests.Cache
 	Blobs     *fill.Cache
 	// AwaitDesired asks the tracker before a node is refused, and reports whether the desired images differ from the given
@@ -30,9 +30,9 @@ type Config struct {
 type Checker struct {
 	cfg            Config
 	desired        desiredImages
-	decisions      *recent.Map[decisionKey, registries.Account] // the accounts that nodes use for desired images
-	podReads       *recent.Map[podRead, registries.Account]     // what nodes read for Pods
-	acceptedTokens *recent.Map[acceptedToken, struct{}]         // tokens of Pods that upstream accepted
+	decisions      *recent.Map[decisionKey, upstreams.Account] // the accounts that nodes use for desired images
+	podReads       *recent.Map[podRead, upstreams.Account]     // what nodes read for Pods
+	acceptedTokens *recent.Map[acceptedToken, struct{}]        // tokens of Pods that upstream accepted
 }
 
 // New returns a Checker without desired images.
@@ -40,10 +40,10 @@ func New(cfg Config) *Checker {
 	return &Checker{
 		cfg: cfg,
 		desired: desiredImages{
-			file: cfg.File, taggedBefore: map[registries.Repository][]digest.Digest{}, contents: map[registries.Repository]map[digest.Digest]bool{},
+			file: cfg.File, taggedBefore: map[upstreams.Repository][]digest.Digest{}, contents: map[upstreams.Repository]map[digest.Digest]bool{},
 		},
-		decisions:      recent.New[decisionKey, registries.Account](decisionFor, maxDecisions),
-		podReads:       recent.New[podRead, registries.Account](podReadFor, maxPodReads),
+		decisions:      recent.New[decisionKey, upstreams.Account](decisionFor, maxDecisions),
+		podReads:       recent.New[podRead, upstreams.Account](podReadFor, maxPodReads),
 		acceptedTokens: recent.New[acceptedToken, struct{}](tokenAcceptedFor, maxAcceptedTokens),
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"oras.land/oras-go/v2/registry"
 
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/mirror/internal/writebehind"
+	"github.com/shoal-project/shoal/mirror/internal/background"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -23,43 +23,43 @@ type desiredImages struct {
 	saving sync.Mutex // keeps an older set from being saved last
 
 	mu        sync.RWMutex
-	version   int                                                 // changes when the images change
-	byCluster map[string]map[registries.Repository][]desiredImage // the repositories have no account
+	version   int                                                // changes when the images change
+	byCluster map[string]map[upstreams.Repository][]desiredImage // the repositories have no account
 
 	unfinished map[unfinishedModel]*tableBlobs // replaced, never changed
 
 	// See imagecontent.go.
-	taggedBefore map[registries.Repository][]digest.Digest
-	contents     map[registries.Repository]map[digest.Digest]bool
+	taggedBefore map[upstreams.Repository][]digest.Digest
+	contents     map[upstreams.Repository]map[digest.Digest]bool
 }
 
 // desiredImage is one desired image of a repository.
 type desiredImage struct {
 	reference string // a tag or a digest
-	account   registries.Account
+	account   upstreams.Account
 }
 
 // AccountOf returns the account that reads a cluster's model, and stores the model's login.
-func (c *Checker) AccountOf(model wire.DesiredModel, now time.Time) registries.Account {
+func (c *Checker) AccountOf(model wire.DesiredModel, now time.Time) upstreams.Account {
 	switch l := model.Login; {
 	case l == nil:
-		return registries.OwnAccount
+		return upstreams.OwnAccount
 	case l.Username != "":
-		return c.cfg.Logins.AccountFor(registries.ClusterPrefix+model.Cluster, *l, now)
+		return c.cfg.Logins.AccountFor(upstreams.ClusterPrefix+model.Cluster, *l, now)
 	case l.ACRInstance != "":
-		return registries.Account(registries.ACRPrefix + l.ACRInstance)
+		return upstreams.Account(upstreams.ACRPrefix + l.ACRInstance)
 	case l.ECRRole:
-		return registries.ECRAccount
+		return upstreams.ECRAccount
 	}
-	return registries.OwnAccount
+	return upstreams.OwnAccount
 }
 
 // SetDesiredImages replaces the desired images. If the set is partial, clusters that are missing from it keep theirs.
 func (c *Checker) SetDesiredImages(set wire.DesiredReply, now time.Time) error {
 	defer c.setUnfinished(set.Unfinished, now) // last, so that the layers of a model that was just finished stay readable
-	byCluster := map[string]map[registries.Repository][]desiredImage{}
+	byCluster := map[string]map[upstreams.Repository][]desiredImage{}
 	for cluster := range set.Registries {
-		byCluster[cluster] = map[registries.Repository][]desiredImage{}
+		byCluster[cluster] = map[upstreams.Repository][]desiredImage{}
 	}
 	for _, model := range withContainerImages(set.Models) {
 		ref, err := registry.ParseReference(model.Reference)
@@ -67,9 +67,9 @@ func (c *Checker) SetDesiredImages(set wire.DesiredReply, now time.Time) error {
 			continue // the report to the tracker names it
 		}
 		if byCluster[model.Cluster] == nil {
-			byCluster[model.Cluster] = map[registries.Repository][]desiredImage{}
+			byCluster[model.Cluster] = map[upstreams.Repository][]desiredImage{}
 		}
-		repo := registries.Repository{Upstream: ref.Registry, Name: ref.Repository}
+		repo := upstreams.Repository{Upstream: ref.Registry, Name: ref.Repository}
 		// The tag stays readable, because a node may not have heard of the digest yet.
 		for _, reference := range []string{model.Digest, ref.ReferenceOrDefault()} {
 			if reference != "" {
@@ -102,7 +102,7 @@ func withContainerImages(models []wire.DesiredModel) []wire.DesiredModel {
 }
 
 // replace replaces the images, and reports whether they have changed. The caller must not change byCluster afterwards.
-func (d *desiredImages) replace(byCluster map[string]map[registries.Repository][]desiredImage, partial bool) bool {
+func (d *desiredImages) replace(byCluster map[string]map[upstreams.Repository][]desiredImage, partial bool) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if partial {
@@ -112,7 +112,7 @@ func (d *desiredImages) replace(byCluster map[string]map[registries.Repository][
 			}
 		}
 	}
-	if maps.EqualFunc(d.byCluster, byCluster, func(a, b map[registries.Repository][]desiredImage) bool { return maps.EqualFunc(a, b, slices.Equal) }) {
+	if maps.EqualFunc(d.byCluster, byCluster, func(a, b map[upstreams.Repository][]desiredImage) bool { return maps.EqualFunc(a, b, slices.Equal) }) {
 		return false
 	}
 	d.byCluster = byCluster
@@ -121,7 +121,7 @@ func (d *desiredImages) replace(byCluster map[string]map[registries.Repository][
 }
 
 // UsesAccount reports whether any desired image is read with account a.
-func (c *Checker) UsesAccount(a registries.Account) bool {
+func (c *Checker) UsesAccount(a upstreams.Account) bool {
 	d := &c.desired
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -141,7 +141,7 @@ func (c *Checker) UsesAccount(a registries.Account) bool {
 }
 
 // imagesOf returns the desired images in a repository: those of a cluster, or of all clusters if cluster is nil.
-func (d *desiredImages) imagesOf(cluster *string, repo registries.Repository) (desired []desiredImage, version int) {
+func (d *desiredImages) imagesOf(cluster *string, repo upstreams.Repository) (desired []desiredImage, version int) {
 	repo = repo.As("")
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -163,13 +163,13 @@ func (c *Checker) Version() int {
 
 // savedImage is a desired image on disk. Account is its NameOnDisk.
 type savedImage struct {
-	registries.Repository
-	Reference string             `json:"reference"`
-	Account   registries.Account `json:"as,omitempty"`
+	upstreams.Repository
+	Reference string            `json:"reference"`
+	Account   upstreams.Account `json:"as,omitempty"`
 }
 
 // save writes the images to disk, without credentials. Requests do not wait for the disk.
-func (d *desiredImages) save(writer *writebehind.Files) error {
+func (d *desiredImages) save(writer *background.Files) error {
 	d.saving.Lock()
 	defer d.saving.Unlock()
 	d.mu.RLock()
@@ -181,7 +181,7 @@ func (d *desiredImages) save(writer *writebehind.Files) error {
 		for repo, desired := range images {
 			for _, image := range desired {
 				name, _ := image.account.NameOnDisk()
-				out[cluster] = append(out[cluster], savedImage{repo, image.reference, registries.Account(name)})
+				out[cluster] = append(out[cluster], savedImage{repo, image.reference, upstreams.Account(name)})
 			}
 		}
 	}
@@ -192,13 +192,13 @@ func (d *desiredImages) save(writer *writebehind.Files) error {
 // answer. Until then, the mirror cannot log in to registries that need credentials, and uses their saved answers.
 func (c *Checker) Load() error {
 	d := &c.desired
-	d.byCluster = map[string]map[registries.Repository][]desiredImage{}
+	d.byCluster = map[string]map[upstreams.Repository][]desiredImage{}
 	var saved map[string][]savedImage
 	if err := disk.IgnoreMissing(disk.ReadJSON(d.file, &saved)); err != nil {
 		return fmt.Errorf("images that were desired: %w", err)
 	}
 	for cluster, desired := range saved {
-		d.byCluster[cluster] = map[registries.Repository][]desiredImage{}
+		d.byCluster[cluster] = map[upstreams.Repository][]desiredImage{}
 		for _, image := range desired {
 			d.byCluster[cluster][image.Repository] = append(d.byCluster[cluster][image.Repository], desiredImage{image.Reference, image.Account})
 		}

@@ -9,9 +9,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 
 // imageHas reports whether d belongs to an image that reference points to, or recently pointed to: its index, one of
 // its manifests, or a blob.
-func (c *Checker) imageHas(ctx context.Context, repo registries.Repository, reference string, d digest.Digest) (bool, error) {
+func (c *Checker) imageHas(ctx context.Context, repo upstreams.Repository, reference string, d digest.Digest) (bool, error) {
 	manifest, err := c.cfg.Manifests.Manifest(ctx, repo, reference)
 	if err != nil {
 		return false, err
@@ -44,8 +44,8 @@ func (c *Checker) imageHas(ctx context.Context, repo registries.Repository, refe
 }
 
 // noteTagged records the digest that a tag points to. It returns the tag's most recent digests, the current one last.
-func (d *desiredImages) noteTagged(repo registries.Repository, tag string, now digest.Digest) []digest.Digest {
-	key := registries.Repository{Upstream: repo.Upstream, Name: repo.Name + ":" + tag}
+func (d *desiredImages) noteTagged(repo upstreams.Repository, tag string, now digest.Digest) []digest.Digest {
+	key := upstreams.Repository{Upstream: repo.Upstream, Name: repo.Name + ":" + tag}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	roots := slices.DeleteFunc(slices.Clone(d.taggedBefore[key]), func(old digest.Digest) bool { return old == now })
@@ -59,16 +59,16 @@ func (d *desiredImages) noteTagged(repo registries.Repository, tag string, now d
 }
 
 // recentDigests returns what noteTagged has last returned.
-func (d *desiredImages) recentDigests(repo registries.Repository, tag string) []digest.Digest {
+func (d *desiredImages) recentDigests(repo upstreams.Repository, tag string) []digest.Digest {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	return d.taggedBefore[registries.Repository{Upstream: repo.Upstream, Name: repo.Name + ":" + tag}]
+	return d.taggedBefore[upstreams.Repository{Upstream: repo.Upstream, Name: repo.Name + ":" + tag}]
 }
 
 // contentOf returns the digests of all manifests and blobs of an image. Manifests that the repository does not have
 // are left out, because a repository may have the image for some platforms only.
-func (c *Checker) contentOf(ctx context.Context, repo registries.Repository, root digest.Digest) (map[digest.Digest]bool, error) {
-	key := registries.Repository{Upstream: repo.Upstream, Name: repo.Name + "@" + root.String()}
+func (c *Checker) contentOf(ctx context.Context, repo upstreams.Repository, root digest.Digest) (map[digest.Digest]bool, error) {
+	key := upstreams.Repository{Upstream: repo.Upstream, Name: repo.Name + "@" + root.String()}
 	c.desired.mu.RLock()
 	content := c.desired.contents[key]
 	c.desired.mu.RUnlock()
@@ -100,7 +100,7 @@ func (c *Checker) contentOf(ctx context.Context, repo registries.Repository, roo
 }
 
 // addContent adds what a manifest lists. A file table that no manifest lists as a blob is added as false.
-func (c *Checker) addContent(ctx context.Context, repo registries.Repository, manifest manifests.Manifest, content map[digest.Digest]bool, depth int) error {
+func (c *Checker) addContent(ctx context.Context, repo upstreams.Repository, manifest manifests.Manifest, content map[digest.Digest]bool, depth int) error {
 	content[manifest.Digest] = true
 	listed, err := manifests.Parse(manifest)
 	if err != nil || depth == 0 {
@@ -114,7 +114,7 @@ func (c *Checker) addContent(ctx context.Context, repo registries.Repository, ma
 	}
 	for _, desc := range listed.Manifests {
 		child, err := c.cfg.Manifests.ListedManifest(ctx, repo, desc.Digest)
-		if registries.HasStatus(err, http.StatusNotFound) {
+		if upstreams.HasStatus(err, http.StatusNotFound) {
 			continue
 		}
 		if err == nil {
@@ -129,7 +129,7 @@ func (c *Checker) addContent(ctx context.Context, repo registries.Repository, ma
 
 // addMetadata adds a file table and the hash layers that it names. Images of release 0.0.1 list
 // neither in a manifest. If the table is lost or wrong, nodes read the image as an ordinary one.
-func (c *Checker) addMetadata(ctx context.Context, repo registries.Repository, table digest.Digest, content map[digest.Digest]bool) error {
+func (c *Checker) addMetadata(ctx context.Context, repo upstreams.Repository, table digest.Digest, content map[digest.Digest]bool) error {
 	content[table] = true
 	layers, err := c.ReadTable(ctx, repo, table, maxFirstTable)
 	for _, l := range layers {
@@ -139,9 +139,9 @@ func (c *Checker) addMetadata(ctx context.Context, repo registries.Repository, t
 }
 
 // ReadTable returns the layers of a file table. There are none if it is refused, wrong, or longer than limit.
-func (c *Checker) ReadTable(ctx context.Context, repo registries.Repository, table digest.Digest, limit int64) ([]model.Layer, error) {
+func (c *Checker) ReadTable(ctx context.Context, repo upstreams.Repository, table digest.Digest, limit int64) ([]model.Layer, error) {
 	size, err := c.cfg.Blobs.Stat(ctx, repo, table)
-	if registries.Refused(err) || err == nil && size > limit {
+	if upstreams.Refused(err) || err == nil && size > limit {
 		return nil, nil
 	}
 	if err != nil {

@@ -9,16 +9,16 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
 // acceptedToken is a token that upstream accepted for one manifest or blob of a repository. It may not be valid for
 // others.
 type acceptedToken struct {
-	repo  registries.Repository
+	repo  upstreams.Repository
 	path  string // manifests/REFERENCE or blobs/DIGEST
 	token [sha256.Size]byte
 }
@@ -37,9 +37,9 @@ type PodCredentials struct{ Client, Authorization string }
 
 // Decision says how a Pod may read something.
 type Decision struct {
-	Repo      registries.Repository // with the account that the mirror uses
-	Access    string                // pullapi.Public or pullapi.Granted, or "" if the Pod may not read it
-	Challenge string                // see tokenResult
+	Repo      upstreams.Repository // with the account that the mirror uses
+	Access    string               // pullapi.Public or pullapi.Granted, or "" if the Pod may not read it
+	Challenge string               // see tokenResult
 }
 
 // tokenResult says whether upstream accepts a client's token.
@@ -54,25 +54,25 @@ const bearer = "Bearer "
 
 // AuthorizePod decides whether a Pod may read target. Only the registry's answer to that Pod counts, not what the
 // mirror or the node's cluster may read.
-func (c *Checker) AuthorizePod(ctx context.Context, who Caller, pod PodCredentials, repo registries.Repository, target pullapi.Target) (Decision, error) {
+func (c *Checker) AuthorizePod(ctx context.Context, who Caller, pod PodCredentials, repo upstreams.Repository, target pullapi.Target) (Decision, error) {
 	if target.Kind == pullapi.Referrers && pod.Client != pullapi.ClientLogin {
 		return Decision{}, nil // containerd asks the registry
 	}
 	user, password, hasLogin := parseBasicAuth(pod.Authorization)
 	var loginErr error
 	if pod.Client == pullapi.ClientLogin && hasLogin {
-		as := repo.As(c.cfg.Logins.AccountFor(registries.PodPrefix, wire.Login{Username: user, Password: password}, time.Now()))
+		as := repo.As(c.cfg.Logins.AccountFor(upstreams.PodPrefix, wire.Login{Username: user, Password: password}, time.Now()))
 		if loginErr = c.checkReadable(ctx, as, target); loginErr == nil {
 			return Decision{Repo: as, Access: pullapi.Granted}, nil
 		}
 	}
-	publicErr := c.checkReadable(ctx, repo.As(registries.Anonymous), target)
+	publicErr := c.checkReadable(ctx, repo.As(upstreams.Anonymous), target)
 	if publicErr == nil {
-		return Decision{Repo: repo.As(registries.Anonymous), Access: pullapi.Public}, nil
+		return Decision{Repo: repo.As(upstreams.Anonymous), Access: pullapi.Public}, nil
 	}
-	if e, ok := errors.AsType[*registries.UpstreamError](publicErr); pod.Client == pullapi.ClientLogin || !ok || e.Down() {
-		if _, isList := signedManifest(target); isList && registries.Refused(loginErr) &&
-			registries.HasStatus(publicErr, http.StatusNotFound) {
+	if e, ok := errors.AsType[*upstreams.UpstreamError](publicErr); pod.Client == pullapi.ClientLogin || !ok || e.Down() {
+		if _, isList := signedManifest(target); isList && upstreams.Refused(loginErr) &&
+			upstreams.HasStatus(publicErr, http.StatusNotFound) {
 			return Decision{}, publicErr // a public image may lack cosign's tag, whatever the Pod's login is
 		}
 		return Decision{}, cmp.Or(loginErr, publicErr)
@@ -96,7 +96,7 @@ func (c *Checker) AuthorizePod(ctx context.Context, who Caller, pod PodCredentia
 // checkToken asks upstream whether a client with this Authorization header may read something that is not public. A
 // bearer token is forwarded to upstream. If upstream accepts the token, the mirror remembers only its hash. Passwords
 // are not accepted. If a registry requires a password, the client has to ask that registry directly.
-func (c *Checker) checkToken(ctx context.Context, repo registries.Repository, path, authorization string) (tokenResult, error) {
+func (c *Checker) checkToken(ctx context.Context, repo upstreams.Repository, path, authorization string) (tokenResult, error) {
 	if authorization != "" && !strings.HasPrefix(authorization, bearer) {
 		return tokenResult{}, nil
 	}
@@ -160,7 +160,7 @@ func parseBasicAuth(authorization string) (user, password string, ok bool) {
 
 // AcceptTokenForListed remembers that a token is valid for everything that a manifest lists, because upstream
 // accepted it for the manifest.
-func (c *Checker) AcceptTokenForListed(who Caller, repo, as registries.Repository, authorization string, manifest manifests.Manifest) error {
+func (c *Checker) AcceptTokenForListed(who Caller, repo, as upstreams.Repository, authorization string, manifest manifests.Manifest) error {
 	listed, err := manifests.Parse(manifest)
 	if err != nil {
 		return err

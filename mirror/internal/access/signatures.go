@@ -7,10 +7,10 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
-	"github.com/shoal-project/shoal/internal/pullapi"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // signedManifest returns the manifest whose signatures target lists. For other targets, it returns target and false.
@@ -30,9 +30,9 @@ func signedManifest(target pullapi.Target) (pullapi.Target, bool) {
 // accountForSignature is accountForDesired for the referrers of the desired images, and the layers of their signatures.
 // A node has usually got the digest from this mirror. With refresh, the lists are read from upstream first, because it
 // may come from another one.
-func (c *Checker) accountForSignature(ctx context.Context, who Caller, repo registries.Repository,
+func (c *Checker) accountForSignature(ctx context.Context, who Caller, repo upstreams.Repository,
 	target pullapi.Target, refresh bool,
-) (allowed *registries.Account, failed error) {
+) (allowed *upstreams.Account, failed error) {
 	d, isDigest := target.Digest()
 	if !isDigest {
 		return nil, nil //nolint:nilnil // nil means that it is no signature
@@ -42,7 +42,7 @@ func (c *Checker) accountForSignature(ctx context.Context, who Caller, repo regi
 		as := repo.As(image.account)
 		for _, root := range c.desired.recentDigests(repo, image.reference) {
 			if refresh {
-				if err := c.cfg.Manifests.ReadSignatures(ctx, as, root); err != nil && !registries.Refused(err) {
+				if err := c.cfg.Manifests.ReadSignatures(ctx, as, root); err != nil && !upstreams.Refused(err) {
 					failed = err
 				}
 			}
@@ -59,7 +59,7 @@ func (c *Checker) accountForSignature(ctx context.Context, who Caller, repo regi
 }
 
 // signaturesHave reports whether the manifest or blob d belongs to the stored signatures of an image.
-func (c *Checker) signaturesHave(ctx context.Context, repo registries.Repository, image digest.Digest,
+func (c *Checker) signaturesHave(ctx context.Context, repo upstreams.Repository, image digest.Digest,
 	kind pullapi.Kind, d digest.Digest,
 ) (bool, error) {
 	stored := c.cfg.Manifests.StoredSignatures(repo, image)
@@ -76,7 +76,7 @@ func (c *Checker) signaturesHave(ctx context.Context, repo registries.Repository
 
 // checkSignatureSize returns an error with status 404 if a blob is too large for a signature. Its manifest may lie, to
 // pass a layer of another image off as one.
-func (c *Checker) checkSignatureSize(ctx context.Context, repo registries.Repository, d digest.Digest) error {
+func (c *Checker) checkSignatureSize(ctx context.Context, repo upstreams.Repository, d digest.Digest) error {
 	size, err := c.cfg.Blobs.Stat(ctx, repo, d)
 	if err == nil && size > manifests.MaxSignatureBytes {
 		return manifests.NotFound(repo, "the signature "+d.String())

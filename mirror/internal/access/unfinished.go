@@ -9,9 +9,9 @@ import (
 	"github.com/opencontainers/go-digest"
 	"oras.land/oras-go/v2/registry"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -21,8 +21,8 @@ import (
 // unfinishedModel names the file table of an unfinished model.
 type unfinishedModel struct {
 	cluster string
-	repo    registries.Repository
-	account registries.Account
+	repo    upstreams.Repository
+	account upstreams.Account
 	table   digest.Digest
 }
 
@@ -40,7 +40,7 @@ func (c *Checker) setUnfinished(models []wire.DesiredModel, now time.Time) {
 		if err != nil || ref.ValidateReferenceAsDigest() != nil {
 			continue
 		}
-		repo := registries.Repository{Upstream: ref.Registry, Name: ref.Repository}
+		repo := upstreams.Repository{Upstream: ref.Registry, Name: ref.Repository}
 		all[unfinishedModel{m.Cluster, repo, c.AccountOf(m, now), digest.Digest(ref.Reference)}] = &tableBlobs{}
 	}
 	d := &c.desired
@@ -58,9 +58,9 @@ func (c *Checker) setUnfinished(models []wire.DesiredModel, now time.Time) {
 }
 
 // accountForModel is accountForDesired, and also allows the blobs of unfinished models.
-func (c *Checker) accountForModel(ctx context.Context, who Caller, repo registries.Repository,
+func (c *Checker) accountForModel(ctx context.Context, who Caller, repo upstreams.Repository,
 	target pullapi.Target,
-) (*registries.Account, error) {
+) (*upstreams.Account, error) {
 	allowed, err := c.accountForDesired(ctx, who, repo, target)
 	d, isDigest := target.Digest()
 	if allowed != nil || target.Kind != pullapi.Blobs || !isDigest {

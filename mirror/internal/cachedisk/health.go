@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // quietTime is how long a disk has to be without errors. A small test file says little about a disk that has just lost
@@ -77,7 +77,7 @@ func IsFailure(err error) bool {
 func isOfDisk(err error) bool {
 	errno, isOfSystem := errors.AsType[syscall.Errno](err)
 	_, isOfNetwork := errors.AsType[*net.OpError](err)
-	_, isOfUpstream := errors.AsType[*registries.UpstreamError](err)
+	_, isOfUpstream := errors.AsType[*upstreams.UpstreamError](err)
 	isLack := slices.Contains([]syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.ENOMEM, syscall.EMFILE, syscall.ENFILE}, errno)
 	return isOfSystem && !isOfNetwork && !isOfUpstream && !isLack
 }

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 func TestNote(t *testing.T) {
@@ -27,7 +27,7 @@ func TestNote(t *testing.T) {
 		"too many files":       {ofFile(syscall.EMFILE), false},
 		"a client has left":    {context.Canceled, false},
 		"the network":          {&net.OpError{Op: "read", Err: syscall.ECONNRESET}, false},
-		"a registry's secrets": {&registries.UpstreamError{Err: ofFile(syscall.ENOENT)}, false},
+		"a registry's secrets": {&upstreams.UpstreamError{Err: ofFile(syscall.ENOENT)}, false},
 	} {
 		var h Health
 		if got := h.Note(c.err); IsFailure(got) != c.isOfDisk || (h.Err() != nil) != c.isOfDisk {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
 )
 
 // Store has the methods of store.Store that the mirror uses. Until Open has succeeded, it is empty and has no room. So a

@@ -5,8 +5,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // A node that is the only one to want a blob of an ordinary image needs neither swarms nor the hashes of segments. This
@@ -16,7 +16,7 @@ import (
 
 // AskAlone starts the blob's fill if necessary, and reports whether this call has started it. A passing blob always
 // needs its swarms, because upstream would send again what a second node reads. The errors are those of Blob.
-func (c *Cache) AskAlone(ctx context.Context, repo registries.Repository, d digest.Digest) (bool, error) {
+func (c *Cache) AskAlone(ctx context.Context, repo upstreams.Repository, d digest.Digest) (bool, error) {
 	if draft.Is(repo.Upstream) {
 		return c.askAloneWithDraft(ctx, repo, d)
 	}
@@ -34,7 +34,7 @@ func (c *Cache) AskAlone(ctx context.Context, repo registries.Repository, d dige
 
 // askAloneWithDraft reports whether a node is the first to ask for a file of a draft. Its request for a confirmation may
 // have started the fill.
-func (c *Cache) askAloneWithDraft(ctx context.Context, repo registries.Repository, d digest.Digest) (bool, error) {
+func (c *Cache) askAloneWithDraft(ctx context.Context, repo upstreams.Repository, d digest.Digest) (bool, error) {
 	passed, err := c.passedSegments(ctx, repo, d, 0)
 	if err != nil {
 		return false, err
@@ -58,7 +58,7 @@ func (c *Cache) askAloneWithDraft(ctx context.Context, repo registries.Repositor
 }
 
 // WatchAlone returns false when a second node wants the blob, and true if ctx ends first. The errors are those of Blob.
-func (c *Cache) WatchAlone(ctx context.Context, repo registries.Repository, d digest.Digest) (bool, error) {
+func (c *Cache) WatchAlone(ctx context.Context, repo upstreams.Repository, d digest.Digest) (bool, error) {
 	blob, err := c.Blob(ctx, repo, d)
 	if err != nil {
 		return false, err

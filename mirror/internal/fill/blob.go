@@ -12,30 +12,30 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/mirror/internal/runner"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
+	"github.com/shoal-project/shoal/mirror/internal/background"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // Blob is an open blob, which may still be arriving. All readers of a blob share one fill.
 type Blob struct {
 	cache *Cache
 	fill  *fill
-	repo  registries.Repository // with the account of this reader
-	file  *File                 // of this reader; nil for a registry
+	repo  upstreams.Repository // with the account of this reader
+	file  *File                // of this reader; nil for a registry
 }
 
 // Blob opens a blob, and starts its fill if necessary. It returns when the size is known. The caller closes the blob.
 // The error may be ErrUnknownUpstream, an *UpstreamError, store.ErrNoSpace, a *cachedisk.Error or ErrStopped.
-func (c *Cache) Blob(ctx context.Context, repo registries.Repository, d digest.Digest) (*Blob, error) {
+func (c *Cache) Blob(ctx context.Context, repo upstreams.Repository, d digest.Digest) (*Blob, error) {
 	b, _, err := c.countedBlob(ctx, repo, d)
 	return b, err
 }
 
 // countedBlob is openBlob, and counts the request.
-func (c *Cache) countedBlob(ctx context.Context, repo registries.Repository, d digest.Digest) (*Blob, string, error) {
+func (c *Cache) countedBlob(ctx context.Context, repo upstreams.Repository, d digest.Digest) (*Blob, string, error) {
 	b, result, err := c.openBlob(ctx, repo, d)
 	if err != nil && ctx.Err() == nil {
 		result = "error"
@@ -45,7 +45,7 @@ func (c *Cache) countedBlob(ctx context.Context, repo registries.Repository, d d
 }
 
 // openBlob also returns the result for the metric: hit, join, fill or error.
-func (c *Cache) openBlob(ctx context.Context, repo registries.Repository, d digest.Digest) (*Blob, string, error) {
+func (c *Cache) openBlob(ctx context.Context, repo upstreams.Repository, d digest.Digest) (*Blob, string, error) {
 	up, err := c.cfg.Upstreams.Find(repo.Upstream)
 	if err != nil {
 		return nil, "error", err
@@ -95,7 +95,7 @@ func (c *Cache) openKey(ctx context.Context, b Blob, key store.Key) (*Blob, stri
 			}
 			b.fill = f
 			return &b, result, nil
-		case !started && f.repo != repo && !errors.Is(f.err, runner.ErrStopped):
+		case !started && f.repo != repo && !errors.Is(f.err, background.ErrStopped):
 			c.leaveFill(f) // another repository failed: try this one
 		default:
 			c.leaveFill(f)
@@ -114,12 +114,12 @@ func (b *Blob) statedSize(ctx context.Context, d digest.Digest) (int64, error) {
 
 // Stat returns the size of a blob in bytes without starting its fill. The account in repo needs the registry's
 // permission, even if the mirror already has the blob from another repository. The errors are those of Blob.
-func (c *Cache) Stat(ctx context.Context, repo registries.Repository, d digest.Digest) (int64, error) {
+func (c *Cache) Stat(ctx context.Context, repo upstreams.Repository, d digest.Digest) (int64, error) {
 	up, err := c.cfg.Upstreams.Find(repo.Upstream)
 	if err != nil {
 		return 0, err
 	}
-	key := registries.ObjectKey{Repo: repo, What: d.String()}
+	key := upstreams.ObjectKey{Repo: repo, What: d.String()}
 	size, known, fresh := c.cfg.Manifests.LastAnswer(key)
 	if fresh {
 		return size, nil
@@ -138,15 +138,15 @@ func (c *Cache) Stat(ctx context.Context, repo registries.Repository, d digest.D
 
 // wrongSizeError is the error for a blob that upstream reports with a size different from that of the mirror's copy.
 // Some registries answer accounts without permission with a login page and status 200.
-func wrongSizeError(repo registries.Repository, d digest.Digest, size int64) error {
-	return &registries.UpstreamError{
+func wrongSizeError(repo upstreams.Repository, d digest.Digest, size int64) error {
+	return &upstreams.UpstreamError{
 		Upstream: repo.Upstream, Repository: repo.Name, Status: http.StatusNotFound,
 		Err: fmt.Errorf("blob %s: upstream answers with %d bytes, which is not the blob's size", d, size),
 	}
 }
 
 // Stores reports whether a blob is on the disk, or is being written there.
-func (c *Cache) Stores(repo registries.Repository, d digest.Digest) bool {
+func (c *Cache) Stores(repo upstreams.Repository, d digest.Digest) bool {
 	up, err := c.cfg.Upstreams.Find(repo.Upstream)
 	return err == nil && c.stores(up.BlobKey(d))
 }
@@ -163,7 +163,7 @@ func (c *Cache) stores(key store.Key) bool {
 }
 
 // findFill returns the fill of a blob, or nil. It starts none.
-func (c *Cache) findFill(repo registries.Repository, d digest.Digest) *fill {
+func (c *Cache) findFill(repo upstreams.Repository, d digest.Digest) *fill {
 	up, err := c.cfg.Upstreams.Find(repo.Upstream)
 	if err != nil {
 		return nil
@@ -184,7 +184,7 @@ func (c *Cache) localSize(key store.Key) (size int64, ok bool) {
 	return c.store.VerifiedSize(key)
 }
 
-func (c *Cache) statUpstream(ctx context.Context, up *registries.Client, repo registries.Repository, d digest.Digest, key registries.ObjectKey) (int64, error) {
+func (c *Cache) statUpstream(ctx context.Context, up *upstreams.Client, repo upstreams.Repository, d digest.Digest, key upstreams.ObjectKey) (int64, error) {
 	if err := c.cfg.Failures.Recent(key, time.Now()); err != nil {
 		return 0, err
 	}
@@ -287,7 +287,7 @@ func (b *Blob) readChunk(chunk []byte, off int64, meter *flowmeter.Meter, use fu
 func (b *Blob) Close() { b.cache.leaveFill(b.fill) }
 
 // joinFill registers the caller as a user of the blob's fill. It starts a fill if there is none.
-func (c *Cache) joinFill(repo registries.Repository, file *File, key store.Key) (f *fill, started bool, err error) {
+func (c *Cache) joinFill(repo upstreams.Repository, file *File, key store.Key) (f *fill, started bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if f := c.fills[key]; f != nil {
@@ -298,13 +298,13 @@ func (c *Cache) joinFill(repo registries.Repository, file *File, key store.Key) 
 		f.users++
 		return f, false, nil
 	}
-	if err := c.cfg.Failures.Recent(registries.ObjectKey{Repo: repo, What: key.Digest.String()}, time.Now()); err != nil {
+	if err := c.cfg.Failures.Recent(upstreams.ObjectKey{Repo: repo, What: key.Digest.String()}, time.Now()); err != nil {
 		return nil, false, err
 	}
 	f = newFill(key, repo)
 	f.file, f.users = file, 2 // runFill and the caller
 	if !c.cfg.Runner.Start(func(ctx context.Context) { c.runFill(ctx, f) }) {
-		return nil, false, runner.ErrStopped
+		return nil, false, background.ErrStopped
 	}
 	c.fills[key] = f
 	return f, true, nil

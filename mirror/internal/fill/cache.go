@@ -12,13 +12,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/recent"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/mirror/internal/background"
 	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/mirror/internal/runner"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -39,9 +39,9 @@ type Config struct {
 	Manifests *manifests.Cache
 	Notes     manifests.Store
 	// Upstreams, Failures and Runner are shared with the rest of the mirror.
-	Upstreams *registries.Set
-	Failures  *registries.Failures
-	Runner    *runner.Runner
+	Upstreams *upstreams.Set
+	Failures  *upstreams.Failures
+	Runner    *background.Runner
 	Metrics   Metrics
 }
 

@@ -7,20 +7,20 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // askForBlob asks upstream for the size of a blob, and records whether the account may read it.
-func (c *Cache) askForBlob(ctx context.Context, up *registries.Client, repo registries.Repository, blob store.Key) (registries.BlobInfo, error) {
+func (c *Cache) askForBlob(ctx context.Context, up *upstreams.Client, repo upstreams.Repository, blob store.Key) (upstreams.BlobInfo, error) {
 	info, err := up.StatBlob(ctx, repo, blob.Digest)
 	if size, complete := c.store.VerifiedSize(blob); err == nil && complete && info.Size != size {
 		err = wrongSizeError(repo, blob.Digest, info.Size)
 	}
-	switch key := (registries.ObjectKey{Repo: repo, What: blob.Digest.String()}); {
+	switch key := (upstreams.ObjectKey{Repo: repo, What: blob.Digest.String()}); {
 	case err == nil:
 		c.cfg.Manifests.NoteReadable(key, info.Size)
-	case registries.Refused(err):
+	case upstreams.Refused(err):
 		c.cfg.Manifests.ForgetReadable(key)
 	}
 	return info, err
@@ -33,7 +33,7 @@ const confirmTime = 20 * time.Second
 // only in a ModelReplica could belong to anybody. Such a registry could claim to have a private blob, and nodes would
 // give their copies of the blob to that registry's users. So such a registry must have sent the whole blob once. If
 // fetch is true, the mirror reads the blob now if necessary, and waits for it up to confirmTime.
-func (c *Cache) ConfirmBlob(ctx context.Context, repo registries.Repository, d digest.Digest, fetch bool) (bool, error) {
+func (c *Cache) ConfirmBlob(ctx context.Context, repo upstreams.Repository, d digest.Digest, fetch bool) (bool, error) {
 	up, err := c.cfg.Upstreams.Find(repo.Upstream)
 	if err != nil {
 		return false, err
@@ -62,7 +62,7 @@ func (c *Cache) ConfirmBlob(ctx context.Context, repo registries.Repository, d d
 }
 
 // isConfirmed reports whether an upstream is trusted, or has sent the whole blob.
-func (c *Cache) isConfirmed(up *registries.Client, name string, d digest.Digest) bool {
+func (c *Cache) isConfirmed(up *upstreams.Client, name string, d digest.Digest) bool {
 	return up.Trusted() || c.cfg.Notes.HasSentBlob(name, d)
 }
 

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // The large files of a draft pass through memory (ADR 53). Pods wait for them, so the disk must not set the pace.
@@ -47,7 +47,7 @@ func (c *Cache) reserveDraftMemory(ctx context.Context, f *fill, size int64) (bo
 }
 
 // createDraftWindow returns a window in the memory that was reserved for it.
-func (c *Cache) createDraftWindow(info registries.BlobInfo, capacity int64) (*window, error) {
+func (c *Cache) createDraftWindow(info upstreams.BlobInfo, capacity int64) (*window, error) {
 	// Outside of Go's heap, the memory goes back at once, and does not let the garbage grow by as much again.
 	bytes, err := unix.Mmap(-1, 0, int(capacity), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {
@@ -61,7 +61,7 @@ func (c *Cache) createDraftWindow(info registries.BlobInfo, capacity int64) (*wi
 
 // passedSegments returns the size of a file of a draft, and the hashes that are known from segment number `from` on.
 // A later node needs only these, and must not wait for a window.
-func (c *Cache) passedSegments(ctx context.Context, repo registries.Repository, d digest.Digest, from int) (model.SegmentList, error) {
+func (c *Cache) passedSegments(ctx context.Context, repo upstreams.Repository, d digest.Digest, from int) (model.SegmentList, error) {
 	up, err := c.cfg.Upstreams.Find(repo.Upstream)
 	if err != nil {
 		return model.SegmentList{}, err

@@ -3,7 +3,7 @@ package fill
 import (
 	"sync"
 
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
 )
 
 const (

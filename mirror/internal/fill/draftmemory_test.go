@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 const mib, gib = 1 << 20, 1 << 30
@@ -51,7 +51,7 @@ func TestModelsShareDraftMemory(t *testing.T) {
 		for i, size := range tc.sizes {
 			before := sum
 			for range 3 {
-				capacity, released := memory.reserve(newFill(store.Key{}, registries.Repository{Upstream: fmt.Sprint(i)}), size)
+				capacity, released := memory.reserve(newFill(store.Key{}, upstreams.Repository{Upstream: fmt.Sprint(i)}), size)
 				if sum += capacity; released != nil && sum == before {
 					t.Errorf("%s: model %d waits for others", name, i)
 				}

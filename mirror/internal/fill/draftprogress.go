@@ -6,9 +6,9 @@ import (
 	"log/slog"
 	"slices"
 
-	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/internal/store"
 )
 
 // A passing file of a draft leaves two records for each segment: the segment's hashes, and the state of the file's

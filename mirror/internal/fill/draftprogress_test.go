@@ -8,8 +8,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/mirror/internal/runner"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/mirror/internal/background"
 )
 
 func TestChooseResumption(t *testing.T) {
@@ -46,7 +46,7 @@ func TestWindowCatchesUp(t *testing.T) {
 
 // newTestRecords returns records that are written only by flush, and the place of one.
 func newTestRecords(t *testing.T) (*records, record) {
-	s := &records{dir: t.TempDir(), log: slog.New(slog.DiscardHandler), runner: runner.New(), ignored: map[recordFile]bool{}}
+	s := &records{dir: t.TempDir(), log: slog.New(slog.DiscardHandler), runner: background.NewRunner(), ignored: map[recordFile]bool{}}
 	return s, record{recordFile{store.Key{Digest: digest.FromString("x"), Scope: "host"}, "kind"}, 100, 1, 1}
 }
 

@@ -9,10 +9,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/registry"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 const (
@@ -61,7 +61,7 @@ type destination interface {
 // range ends, the next one is requested. readahead.Tuner decides how many streams a blob has.
 type blobFetch struct {
 	cache     *Cache
-	repo      registries.Repository
+	repo      upstreams.Repository
 	to        destination
 	received  *atomic.Int64
 	up        origin
@@ -85,7 +85,7 @@ type fetchedRange struct {
 }
 
 // fetchBlob reads the missing bytes of a blob from upstream.
-func (c *Cache) fetchBlob(ctx context.Context, f *fill, to destination, info registries.BlobInfo) error {
+func (c *Cache) fetchBlob(ctx context.Context, f *fill, to destination, info upstreams.BlobInfo) error {
 	up, err := c.originOf(f.repo, f.file, f.key.Digest, info.Size)
 	if err != nil {
 		return err
@@ -203,7 +203,7 @@ func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Read
 			at += int64(n)
 		}
 		if err != nil && at < r.end {
-			return registries.WrapError(b.repo, err)
+			return upstreams.WrapError(b.repo, err)
 		}
 		if at < r.end && r.end-at <= lead {
 			b.follow(ctx, r)

@@ -10,20 +10,20 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/shoal-project/shoal/internal/transfer/readahead"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // File is a blob of the shared endpoint, which comes from no registry. Its caller has decided that it may be read.
 type File struct {
 	// Repo has the only readers that share the copy, whatever other blob has the same Digest. Its account only
 	// keeps the failures of different logins apart.
-	Repo   registries.Repository
+	Repo   upstreams.Repository
 	Digest digest.Digest
-	Info   registries.BlobInfo
+	Info   upstreams.BlobInfo
 	// Link limits the ranges of all files that come from the same server.
-	Link registries.Link
+	Link upstreams.Link
 	// OpenRange returns n bytes, when the first one has arrived. The error may be that of ctx.
 	OpenRange func(ctx context.Context, off, n int64) (io.ReadCloser, error)
 	// NoteDamage is called if readers may have got wrong bytes, before they get the error.
@@ -41,7 +41,7 @@ func isFile(key store.Key) bool { return strings.HasPrefix(key.Scope, fileScope)
 
 // noteDamage calls NoteDamage if err shows wrong bytes. f may be nil.
 func (f *File) noteDamage(err error) {
-	if f != nil && (errors.Is(err, registries.ErrWrongBytes) || errors.Is(err, ErrDamaged)) {
+	if f != nil && (errors.Is(err, upstreams.ErrWrongBytes) || errors.Is(err, ErrDamaged)) {
 		f.NoteDamage()
 	}
 }
@@ -74,14 +74,14 @@ func (b *Blob) IsStored() bool { return b.fill.window == nil }
 
 // origin sends the bytes of one blob: a registry, or what a File names.
 type origin struct {
-	registries.Link
+	upstreams.Link
 	openRange func(ctx context.Context, off, n int64) (io.ReadCloser, error)
 	// distance returns the time of the quickest answer so far, or 0.
 	distance func() time.Duration
 }
 
 // originOf returns the origin of a blob. file is nil for that of a registry.
-func (c *Cache) originOf(repo registries.Repository, file *File, d digest.Digest, size int64) (origin, error) {
+func (c *Cache) originOf(repo upstreams.Repository, file *File, d digest.Digest, size int64) (origin, error) {
 	if file != nil {
 		return file.origin(), nil
 	}

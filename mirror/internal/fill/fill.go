@@ -12,22 +12,22 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
+	"github.com/shoal-project/shoal/mirror/internal/background"
 	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/mirror/internal/runner"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // fill is an open blob with its transfer from upstream. If the blob was complete on disk, there is no transfer. If
 // the disk has no room for the blob, the fill has a window instead. All requests for the blob share the fill.
 type fill struct {
 	key      store.Key
-	repo     registries.Repository // of the request that started the fill
-	file     *File                 // of that request, while runFill runs; nil for a registry
-	opened   chan struct{}         // closed when the blob is open, or cannot be opened
-	users    int                   // guarded by Cache.mu; runFill is one of them
-	lastUsed time.Time             // when the last user left; guarded by Cache.mu
+	repo     upstreams.Repository // of the request that started the fill
+	file     *File                // of that request, while runFill runs; nil for a registry
+	opened   chan struct{}        // closed when the blob is open, or cannot be opened
+	users    int                  // guarded by Cache.mu; runFill is one of them
+	lastUsed time.Time            // when the last user left; guarded by Cache.mu
 	// stop ends runFill. It is guarded by Cache.mu, and nil before runFill begins.
 	stop context.CancelCauseFunc
 	// readInParts means that a reader did not need the sha256, and digestAwaited that one does. See postpone.go.
@@ -61,7 +61,7 @@ type waiter struct {
 
 func (w *waiter) notify() { concurrent.Wake(w.wake) }
 
-func newFill(key store.Key, repo registries.Repository) *fill {
+func newFill(key store.Key, repo upstreams.Repository) *fill {
 	return &fill{key: key, repo: repo, opened: make(chan struct{}), shared: make(chan struct{}), lastUsed: time.Now()}
 }
 
@@ -78,12 +78,12 @@ func (c *Cache) runFill(ctx context.Context, f *fill) {
 	err := c.fillBlob(ctx, f)
 	switch cause := context.Cause(ctx); {
 	case err == nil:
-	case errors.Is(cause, ErrMadeRoom), errors.Is(cause, registries.ErrWrongBytes), errors.Is(cause, ErrDamaged):
+	case errors.Is(cause, ErrMadeRoom), errors.Is(cause, upstreams.ErrWrongBytes), errors.Is(cause, ErrDamaged):
 		err = cause // see cancelFill
 	case cachedisk.IsFailure(cause):
 		err = cause
 	case cause != nil:
-		err = runner.ErrStopped
+		err = background.ErrStopped
 	case isDiskFull(err):
 		if f.isOpen() {
 			c.fullness.noteFailedWrite(time.Now())
@@ -136,7 +136,7 @@ func (c *Cache) cancelFill(f *fill, cause error) {
 
 // noteFillEnd records the result of a fill in notes, metrics and the log. It returns the error for the readers.
 func (c *Cache) noteFillEnd(ctx context.Context, f *fill, err error, took time.Duration) error {
-	key := registries.ObjectKey{Repo: f.repo, What: f.key.Digest.String()}
+	key := upstreams.ObjectKey{Repo: f.repo, What: f.key.Digest.String()}
 	log := c.log.With(slog.String("digest", f.key.Digest.String()), slog.Float64("seconds", took.Seconds()))
 	if err == nil {
 		c.cfg.Failures.Clear(key)
@@ -148,7 +148,7 @@ func (c *Cache) noteFillEnd(ctx context.Context, f *fill, err error, took time.D
 		return nil
 	}
 	err = c.cfg.Failures.Add(key, err, time.Now())
-	if errors.Is(err, registries.ErrWrongBytes) {
+	if errors.Is(err, upstreams.ErrWrongBytes) {
 		c.metrics.FillsEnded.WithLabelValues("wrong_bytes").Inc()
 		log.ErrorContext(ctx, "upstream sent a wrong blob, which is removed", slog.Any("error", err))
 		return err
@@ -207,10 +207,10 @@ func (c *Cache) fillBlob(ctx context.Context, f *fill) error {
 
 // openOrCreateBlob opens the blob in the store. If it is not complete there, it asks upstream for the size, and
 // creates the blob or resumes it. If mustPass is true for the error, it also returns info.
-func (c *Cache) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blob, info registries.BlobInfo, err error) {
+func (c *Cache) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blob, info upstreams.BlobInfo, err error) {
 	blob, sizeOnDisk, err := c.openComplete(ctx, f.key)
 	if blob != nil {
-		return blob, registries.BlobInfo{Size: blob.Size()}, nil // it may not be verified yet
+		return blob, upstreams.BlobInfo{Size: blob.Size()}, nil // it may not be verified yet
 	}
 	if err != nil && !mustPass(c.health.Note(err)) {
 		return nil, info, err
@@ -234,13 +234,13 @@ func (c *Cache) openOrCreateBlob(ctx context.Context, f *fill) (blob *store.Blob
 }
 
 // infoOf returns what upstream says about the blob of a fill.
-func (c *Cache) infoOf(ctx context.Context, f *fill) (registries.BlobInfo, error) {
+func (c *Cache) infoOf(ctx context.Context, f *fill) (upstreams.BlobInfo, error) {
 	if f.file != nil {
 		return f.file.Info, nil
 	}
 	up, err := c.cfg.Upstreams.Find(f.repo.Upstream)
 	if err != nil {
-		return registries.BlobInfo{}, err
+		return upstreams.BlobInfo{}, err
 	}
 	return c.askForBlob(ctx, up, f.repo, f.key)
 }
@@ -329,7 +329,7 @@ func (f *fill) end(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.err, f.complete = err, err == nil
-	f.dropped = errors.Is(err, registries.ErrWrongBytes) || errors.Is(err, ErrDamaged) || errors.Is(err, ErrMadeRoom) || mustPass(err)
+	f.dropped = errors.Is(err, upstreams.ErrWrongBytes) || errors.Is(err, ErrDamaged) || errors.Is(err, ErrMadeRoom) || mustPass(err)
 	if f.blob == nil {
 		close(f.opened)
 	}
@@ -490,9 +490,9 @@ func (f *fill) endRange(s *span) {
 }
 
 // wrongBytesError converts the store's digest mismatch error to ErrWrongBytes.
-func wrongBytesError(repo registries.Repository, err error) error {
+func wrongBytesError(repo upstreams.Repository, err error) error {
 	if corrupt, ok := errors.AsType[*store.CorruptError](err); ok {
-		return registries.WrongDigestError(repo, corrupt.Key.Digest, corrupt.Actual)
+		return upstreams.WrongDigestError(repo, corrupt.Key.Digest, corrupt.Actual)
 	}
 	return err
 }

@@ -3,9 +3,9 @@ package fill
 import (
 	"slices"
 
-	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -13,7 +13,7 @@ import (
 type meters struct{ in, out flowmeter.Meter }
 
 // metersOf returns the meters of a blob. Those of a File are not reported, because no node waits for it.
-func (c *Cache) metersOf(repo registries.Repository, key store.Key) *meters {
+func (c *Cache) metersOf(repo upstreams.Repository, key store.Key) *meters {
 	if isFile(key) {
 		return new(meters)
 	}

@@ -3,7 +3,7 @@ package fill
 import (
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/mirror/internal/cachedisk"
-	"github.com/shoal-project/shoal/peer/store"
 )
 
 const (

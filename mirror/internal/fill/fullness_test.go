@@ -7,8 +7,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // TestFailedWrite: after a write has failed for lack of room, the disk is left alone for a while, although it seems to
@@ -26,7 +26,7 @@ func TestFailedWrite(t *testing.T) {
 	if _, err := c.createBlob(t.Context(), spec); !isDiskFull(err) {
 		t.Errorf("storing a blob: %v", err)
 	}
-	if w, err := c.createWindow(t.Context(), &fill{key: spec.Key()}, registries.BlobInfo{Size: 1}); err != nil || w.onDisk {
+	if w, err := c.createWindow(t.Context(), &fill{key: spec.Key()}, upstreams.BlobInfo{Size: 1}); err != nil || w.onDisk {
 		t.Errorf("its window: %+v, %v", w, err)
 	}
 	if during, after := c.CheckRoom(now), c.CheckRoom(now.Add(fullFor)); !errors.Is(during, store.ErrNoSpace) || after != nil {

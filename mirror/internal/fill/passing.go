@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 const (
@@ -27,9 +27,9 @@ const (
 var ErrWindowUnused = errors.New("the blob is not on the mirror's disk; ask again")
 
 // passBlob serves a blob through a window, until it has passed or nobody asks for it.
-func (c *Cache) passBlob(ctx context.Context, f *fill, info registries.BlobInfo) error {
+func (c *Cache) passBlob(ctx context.Context, f *fill, info upstreams.BlobInfo) error {
 	if info.Size > maxPassing {
-		return registries.WrapError(f.repo, fmt.Errorf("blob %s: the mirror has no room for its %d bytes, and passes on at most %d", f.key.Digest, info.Size, int64(maxPassing)))
+		return upstreams.WrapError(f.repo, fmt.Errorf("blob %s: the mirror has no room for its %d bytes, and passes on at most %d", f.key.Digest, info.Size, int64(maxPassing)))
 	}
 	isConfirmed := f.file != nil // each reader of a whole File checks it
 	if !isConfirmed {
@@ -66,7 +66,7 @@ func (c *Cache) passBlob(ctx context.Context, f *fill, info registries.BlobInfo)
 	group.Go(func() error { return c.verifyPassing(ctx, f, h) })
 	group.Go(func() error { return c.tickWindow(ctx, f) })
 	err = group.Wait()
-	if errors.Is(context.Cause(ctx), registries.ErrWrongBytes) {
+	if errors.Is(context.Cause(ctx), upstreams.ErrWrongBytes) {
 		c.forgetProgress(f.key)
 	} else if h.n > 0 && h.n < info.Size {
 		c.partialHashes.Put(f.key, h, time.Now())
@@ -86,7 +86,7 @@ func (c *Cache) verifyPassing(ctx context.Context, f *fill, h *partialHash) erro
 		return err
 	}
 	if got != f.key.Digest {
-		return registries.WrongDigestError(f.repo, f.key.Digest, got)
+		return upstreams.WrongDigestError(f.repo, f.key.Digest, got)
 	}
 	c.noteSent(ctx, f.repo.Upstream, f.key.Digest)
 	f.window.setVerified()
@@ -164,7 +164,7 @@ func (b *Blob) verifying(use func(chunk []byte) error) func(chunk []byte) error 
 		sum.Hash().Write(chunk)
 		left -= int64(len(chunk))
 		if left == 0 && sum.Digest() != want {
-			err := registries.WrongDigestError(b.repo, want, sum.Digest())
+			err := upstreams.WrongDigestError(b.repo, want, sum.Digest())
 			b.file.noteDamage(err)
 			b.cache.cancelFill(b.fill, err)
 			return err
@@ -194,7 +194,7 @@ func (b *Blob) readUpstream(ctx context.Context, off, end int64, buf []byte, use
 		n, err := io.ReadFull(body, buf[:min(int64(len(buf)), end-off)])
 		b.cache.metrics.UpstreamBytes.Add(float64(n))
 		if err != nil {
-			return registries.WrapError(b.repo, err)
+			return upstreams.WrapError(b.repo, err)
 		}
 		if err := use(buf[:n]); err != nil {
 			return err

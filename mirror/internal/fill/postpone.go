@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/transfer/ranges"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/traffic/ranges"
 )
 
 // The sha256 of a blob takes over a quarter of the mirror's CPU time. Nodes that read ranges do not need it, because they

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // TestPostponedDigest begins with a busy mirror whose node reads ranges, and changes one thing.
@@ -28,7 +28,7 @@ func TestPostponedDigest(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c, f := New(Config{}), newFill(store.Key{}, registries.Repository{})
+				c, f := New(Config{}), newFill(store.Key{}, upstreams.Repository{})
 				c.load.addUnverified(1, 1)
 				c.fills[f.key], f.complete = f, true
 				f.readInParts.Store(true)

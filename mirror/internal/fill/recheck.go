@@ -11,8 +11,8 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/recent"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 const (
@@ -59,7 +59,7 @@ func (r *rechecks) count(node certs.Identity, n int, now time.Time) bool {
 
 // RecheckBlob checks the mirror's copy of a blob after a node got wrong bytes. It drops a damaged copy, and the next
 // request reads the blob from upstream again. It returns after the check, or at once if no check is necessary.
-func (c *Cache) RecheckBlob(ctx context.Context, node certs.Identity, repo registries.Repository, d digest.Digest) error {
+func (c *Cache) RecheckBlob(ctx context.Context, node certs.Identity, repo upstreams.Repository, d digest.Digest) error {
 	up, err := c.cfg.Upstreams.Find(repo.Upstream)
 	if err != nil {
 		return err
@@ -109,7 +109,7 @@ func (c *Cache) distrustPassing(key store.Key) {
 
 // checkCopy reads a blob from disk and compares its digest. It reports whether the blob is complete and intact, and
 // drops a damaged one.
-func (c *Cache) checkCopy(ctx context.Context, repo registries.Repository, key store.Key) (right bool, err error) {
+func (c *Cache) checkCopy(ctx context.Context, repo upstreams.Repository, key store.Key) (right bool, err error) {
 	if _, complete := c.store.VerifiedSize(key); !complete {
 		return false, nil // an incomplete blob is checked when it is complete
 	}

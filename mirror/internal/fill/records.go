@@ -15,8 +15,8 @@ import (
 	"sync"
 
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/mirror/internal/runner"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/mirror/internal/background"
 )
 
 // maxUnwritten is how many records wait for the disk: at most 16 MiB. Further ones are dropped.
@@ -54,12 +54,12 @@ type unwrittenRecord struct {
 
 // records keeps small records about blobs in the files HOST/DIGEST.KIND. Any record may be lost, but none is read wrong.
 //
-// They are written in the background and never synced. Package writebehind would sync each, so it would fall behind on
+// They are written in the background and never synced. background.Files would sync each, so it would fall behind on
 // a busy disk, and finally make the transfer wait.
 type records struct {
 	dir    string
 	log    *slog.Logger
-	runner *runner.Runner
+	runner *background.Runner
 
 	changing sync.Mutex // held during a write or a removal, so that a write does not bring back what was removed
 	failing  bool       // the last write has failed; guarded by changing

@@ -6,11 +6,11 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // The manifest of an ordinary image names no hashes of pieces, which nodes need to share its blobs by BitTorrent. So
@@ -45,7 +45,7 @@ func (c *Cache) forgetSegments(blob store.Key) {
 // Segments returns the hashes of a blob's segments, beginning with segment number `from`. It waits for the first one
 // until ctx ends, and adds the following segments that have already arrived. It starts the blob's fill if necessary.
 // The errors are those of Blob and Blob.Wait.
-func (c *Cache) Segments(ctx context.Context, repo registries.Repository, d digest.Digest, from int) (known model.SegmentList, err error) {
+func (c *Cache) Segments(ctx context.Context, repo upstreams.Repository, d digest.Digest, from int) (known model.SegmentList, err error) {
 	if draft.Is(repo.Upstream) {
 		if known, err = c.passedSegments(ctx, repo, d, from); err != nil || len(known.Segments) > 0 {
 			return known, err
@@ -82,7 +82,7 @@ func (c *Cache) Segments(ctx context.Context, repo registries.Repository, d dige
 
 // Received returns how many bytes of a blob upstream has sent, if the segment with the byte at off is still arriving.
 // Otherwise it returns 0: more bytes would not help a node that waits there.
-func (c *Cache) Received(repo registries.Repository, d digest.Digest, off int64) int64 {
+func (c *Cache) Received(repo upstreams.Repository, d digest.Digest, off int64) int64 {
 	f := c.findFill(repo, d)
 	if f == nil || !f.isOpen() || off < 0 || off >= f.size {
 		return 0

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/transfer/flowmeter"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 )
 
 // windowTick is the resolution of the times in a windowPlan.

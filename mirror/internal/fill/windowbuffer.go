@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 
 // createWindow returns a window for a blob: on the disk if possible, otherwise in memory. The error may be a *fullError
 // or a *cachedisk.Error.
-func (c *Cache) createWindow(ctx context.Context, f *fill, info registries.BlobInfo) (*window, error) {
+func (c *Cache) createWindow(ctx context.Context, f *fill, info upstreams.BlobInfo) (*window, error) {
 	if capacity := c.draftMemory.reservedFor(f); capacity > 0 {
 		return c.createDraftWindow(info, capacity)
 	}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
 )
 
 const (

@@ -8,16 +8,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoal-project/shoal/internal/recent"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/mirror/internal/runner"
+	"github.com/shoal-project/shoal/mirror/internal/background"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // Config configures a Cache. All fields are required.
 type Config struct {
 	Store     Store
-	Upstreams *registries.Set
-	Failures  *registries.Failures
-	Runner    *runner.Runner
+	Upstreams *upstreams.Set
+	Failures  *upstreams.Failures
+	Runner    *background.Runner
 	// TagTTL is how long a tag is used without asking upstream whether it has moved.
 	TagTTL time.Duration
 	// Requests counts the requests to upstream by result, and StaleTags the tags that were used while upstream was down.
@@ -30,14 +30,14 @@ type Config struct {
 type Cache struct {
 	cfg      Config
 	store    Store
-	readable *recent.Map[registries.ObjectKey, int64]         // what upstream let an account read, with a blob's size
-	lists    *recent.Map[registries.ObjectKey, digest.Digest] // see signatures.go
+	readable *recent.Map[upstreams.ObjectKey, int64]         // what upstream let an account read, with a blob's size
+	lists    *recent.Map[upstreams.ObjectKey, digest.Digest] // see signatures.go
 }
 
 // New returns a Cache.
 func New(cfg Config) *Cache {
 	return &Cache{
-		cfg: cfg, store: cfg.Store, readable: recent.New[registries.ObjectKey, int64](readableFor, maxReadable),
-		lists: recent.New[registries.ObjectKey, digest.Digest](min(listFor, cfg.TagTTL), maxLists),
+		cfg: cfg, store: cfg.Store, readable: recent.New[upstreams.ObjectKey, int64](readableFor, maxReadable),
+		lists: recent.New[upstreams.ObjectKey, digest.Digest](min(listFor, cfg.TagTTL), maxLists),
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/digests"
-	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/stream"
 )
 
 // Content is what a manifest or an index lists.
@@ -32,7 +32,7 @@ func (c Content) FileTable() digest.Digest {
 
 // Parse returns what a manifest or an index lists.
 func Parse(m Manifest) (c Content, err error) {
-	if err = jsonlimit.Unmarshal(m.Content, &c, jsonlimit.InManifest); err != nil {
+	if err = stream.UnmarshalJSON(m.Content, &c, stream.ValuesInManifest); err != nil {
 		err = fmt.Errorf("manifest %s: %w", m.Digest, err)
 	}
 	return c, err

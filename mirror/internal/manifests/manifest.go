@@ -9,9 +9,9 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/oci/digests"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // Manifest is a manifest or an index whose digest was checked.
@@ -20,7 +20,7 @@ type Manifest = pullapi.Manifest
 // Manifest returns the manifest with this tag or sha256 digest. The mirror resolves a tag upstream at most once per
 // Config.TagTTL. While upstream is down or does not answer, the last known manifest is returned. The error may be
 // ErrUnknownUpstream, ErrWrongBytes, ErrStopped or an *UpstreamError.
-func (c *Cache) Manifest(ctx context.Context, repo registries.Repository, reference string) (Manifest, error) {
+func (c *Cache) Manifest(ctx context.Context, repo upstreams.Repository, reference string) (Manifest, error) {
 	manifest, _, err := c.ManifestSince(ctx, repo, reference, time.Time{})
 	return manifest, err
 }
@@ -28,7 +28,7 @@ func (c *Cache) Manifest(ctx context.Context, repo registries.Repository, refere
 // ManifestSince is Manifest, but resolves a tag with a request that has begun at `since` or later, unless that is zero.
 // isStale means that upstream is down, and that the manifest is the last known one.
 func (c *Cache) ManifestSince(
-	ctx context.Context, repo registries.Repository, reference string, since time.Time,
+	ctx context.Context, repo upstreams.Repository, reference string, since time.Time,
 ) (manifest Manifest, isStale bool, err error) {
 	if _, err := c.cfg.Upstreams.Find(repo.Upstream); err != nil {
 		return Manifest{}, false, err
@@ -44,7 +44,7 @@ func (c *Cache) ManifestSince(
 	return c.manifestByTag(ctx, repo, reference, since)
 }
 
-func (c *Cache) manifestByDigest(ctx context.Context, repo registries.Repository, d digest.Digest) (Manifest, error) {
+func (c *Cache) manifestByDigest(ctx context.Context, repo upstreams.Repository, d digest.Digest) (Manifest, error) {
 	key := manifestKey(repo, d)
 	manifest, err := c.store.readManifest(d)
 	switch {
@@ -81,7 +81,7 @@ func (c *Cache) manifestByDigest(ctx context.Context, repo registries.Repository
 
 // ListedManifest returns a manifest that an index of the same repository lists. Upstream has just given that index to
 // this account. So upstream is not asked again about a listed manifest that the account has read before.
-func (c *Cache) ListedManifest(ctx context.Context, repo registries.Repository, d digest.Digest) (Manifest, error) {
+func (c *Cache) ListedManifest(ctx context.Context, repo upstreams.Repository, d digest.Digest) (Manifest, error) {
 	if manifest, err := c.store.readManifest(d); err == nil && c.store.WasReadable(manifestKey(repo, d), int64(len(manifest.Content))) {
 		return manifest, nil
 	}
@@ -91,13 +91,13 @@ func (c *Cache) ListedManifest(ctx context.Context, repo registries.Repository, 
 // manifestKey is the key under which the mirror remembers that an account has read a manifest. It differs from the
 // key of a blob with the same digest: a repository that only claims to have such a blob must not give access to a
 // manifest that another repository sent.
-func manifestKey(repo registries.Repository, d digest.Digest) registries.ObjectKey {
-	return registries.ObjectKey{Repo: repo, What: "manifest " + d.String()}
+func manifestKey(repo upstreams.Repository, d digest.Digest) upstreams.ObjectKey {
+	return upstreams.ObjectKey{Repo: repo, What: "manifest " + d.String()}
 }
 
 // askManifest calls ask, which requests a manifest from upstream. Concurrent callers share one request. If upstream
 // has just failed, it returns that error without a request.
-func (c *Cache) askManifest(ctx context.Context, repo registries.Repository, reference string, ask func(context.Context) (Manifest, error)) (Manifest, error) {
+func (c *Cache) askManifest(ctx context.Context, repo upstreams.Repository, reference string, ask func(context.Context) (Manifest, error)) (Manifest, error) {
 	if err := c.cfg.Failures.Recent(requestKey(repo, reference), time.Now()); err != nil {
 		return Manifest{}, err
 	}
@@ -105,8 +105,8 @@ func (c *Cache) askManifest(ctx context.Context, repo registries.Repository, ref
 	return answer.manifest, err
 }
 
-func requestKey(repo registries.Repository, reference string) registries.ObjectKey {
-	return registries.ObjectKey{Repo: repo, What: "manifest " + reference}
+func requestKey(repo upstreams.Repository, reference string) upstreams.ObjectKey {
+	return upstreams.ObjectKey{Repo: repo, What: "manifest " + reference}
 }
 
 // answer is the result of a request. asked is zero if the caller has left before its end.
@@ -117,13 +117,13 @@ type answer struct {
 
 // shareRequest calls ask, or joins a call that is running.
 func (c *Cache) shareRequest(
-	ctx context.Context, repo registries.Repository, reference string, ask func(context.Context) (Manifest, error),
+	ctx context.Context, repo upstreams.Repository, reference string, ask func(context.Context) (Manifest, error),
 ) (answer, error) {
 	key := requestKey(repo, reference)
 	value, err := c.cfg.Runner.Share(ctx, "manifest "+repo.String()+" "+reference, func(ctx context.Context) (any, error) {
 		asked := time.Now()
 		manifest, err := ask(ctx)
-		if registries.Refused(err) {
+		if upstreams.Refused(err) {
 			c.ForgetReadable(key)
 		}
 		result := "ok"
@@ -132,7 +132,7 @@ func (c *Cache) shareRequest(
 		} else {
 			err = c.cfg.Failures.Add(key, err, time.Now())
 			result = "refused"
-			if e, ok := errors.AsType[*registries.UpstreamError](err); ok && e.Down() {
+			if e, ok := errors.AsType[*upstreams.UpstreamError](err); ok && e.Down() {
 				result = "down"
 			}
 		}
@@ -145,7 +145,7 @@ func (c *Cache) shareRequest(
 
 // fetchManifest reads a manifest from upstream and saves it. last is what reference named before, and may be empty. If
 // that has not changed, it is not read again.
-func (c *Cache) fetchManifest(ctx context.Context, repo registries.Repository, reference string, last Manifest) (Manifest, error) {
+func (c *Cache) fetchManifest(ctx context.Context, repo upstreams.Repository, reference string, last Manifest) (Manifest, error) {
 	up, err := c.cfg.Upstreams.Find(repo.Upstream)
 	if err != nil {
 		return Manifest{}, err

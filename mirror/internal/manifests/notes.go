@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/shoal-project/shoal/mirror/internal/writebehind"
+	"github.com/shoal-project/shoal/mirror/internal/background"
 )
 
 // Notes are the small files of the shared endpoint, in a folder of limited size. Its clients choose what is noted, so
@@ -15,12 +15,12 @@ import (
 type Notes struct {
 	dir    string
 	folder *limitedFolders
-	writer *writebehind.Files
+	writer *background.Files
 	log    *slog.Logger
 }
 
 // NewNotes returns the notes in dir, which take up to limit bytes.
-func NewNotes(dir string, limit int64, writer *writebehind.Files, log *slog.Logger) Notes {
+func NewNotes(dir string, limit int64, writer *background.Files, log *slog.Logger) Notes {
 	return Notes{dir, &limitedFolders{limit: limit, folders: []string{dir}}, writer, log}
 }
 

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // recheckTime is how long a request waits for upstream to confirm that an account still has read access. After that,
@@ -18,7 +18,7 @@ const recheckTime = 5 * time.Second
 var errNoAnswerYet = errors.New("upstream has not answered yet")
 
 // NoteReadable remembers that upstream lets an account read a manifest, or a blob of size bytes.
-func (c *Cache) NoteReadable(key registries.ObjectKey, size int64) {
+func (c *Cache) NoteReadable(key upstreams.ObjectKey, size int64) {
 	c.readable.Put(key, size, time.Now())
 	if err := c.store.noteReadable(key, size); err != nil {
 		c.cfg.Logger.Warn("cannot save who may read what; the registry is asked again after a restart", slog.String("what", key.What), slog.Any("error", err))
@@ -26,7 +26,7 @@ func (c *Cache) NoteReadable(key registries.ObjectKey, size int64) {
 }
 
 // ForgetReadable forgets that an account may read a manifest or a blob.
-func (c *Cache) ForgetReadable(key registries.ObjectKey) {
+func (c *Cache) ForgetReadable(key upstreams.ObjectKey) {
 	c.readable.Delete(key)
 	if err := c.store.forgetReadable(key); err != nil {
 		c.cfg.Logger.Error("cannot delete a revoked permission; after a restart, it applies while the registry is down", slog.String("what", key.What), slog.Any("error", err))
@@ -36,12 +36,12 @@ func (c *Cache) ForgetReadable(key registries.ObjectKey) {
 // RecheckReadable asks upstream again whether an account may read something that is on the mirror's disk, and that
 // the account has read before. ask sends the request. The error is upstream's refusal. If upstream does not answer,
 // its previous answer still applies.
-func (c *Cache) RecheckReadable(ctx context.Context, key registries.ObjectKey, size int64, ask func(context.Context) error) error {
+func (c *Cache) RecheckReadable(ctx context.Context, key upstreams.ObjectKey, size int64, ask func(context.Context) error) error {
 	wait, cancel := context.WithTimeoutCause(ctx, recheckTime, errNoAnswerYet)
 	defer cancel()
 	_, err := c.cfg.Runner.Share(wait, "readable "+key.Repo.String()+" "+key.What, func(ctx context.Context) (any, error) {
 		err := ask(ctx)
-		e, upstream := errors.AsType[*registries.UpstreamError](err)
+		e, upstream := errors.AsType[*upstreams.UpstreamError](err)
 		switch {
 		case err == nil:
 			c.NoteReadable(key, size)
@@ -72,7 +72,7 @@ const (
 
 // LastAnswer returns the size of a blob or manifest that upstream has let an account read since the mirror started.
 // fresh is false if upstream has to be asked again.
-func (c *Cache) LastAnswer(key registries.ObjectKey) (size int64, known, fresh bool) {
+func (c *Cache) LastAnswer(key upstreams.ObjectKey) (size int64, known, fresh bool) {
 	return c.readable.Get(key, time.Now())
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/oci/digests"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // These limits bound what the signatures of an image can pin on the disk. Those of nodes are lower.
@@ -41,7 +41,7 @@ func (s *Signatures) addLayers(c Content, limit int) {
 }
 
 // StoredSignatures returns the signatures of an image, as far as the mirror has read them. It asks no registry.
-func (c *Cache) StoredSignatures(repo registries.Repository, image digest.Digest) (s Signatures) {
+func (c *Cache) StoredSignatures(repo upstreams.Repository, image digest.Digest) (s Signatures) {
 	s.addLayers(contentOrNone(c.storedList(repo, sigformat.Tag(image))), maxSignatures)
 	listed := contentOrNone(c.storedList(repo, referrersName(image))).Manifests
 	oversized := 0
@@ -73,10 +73,10 @@ func contentOrNone(m Manifest, err error) Content {
 }
 
 // ReadSignatures brings StoredSignatures up to date. The errors are those of Manifest.
-func (c *Cache) ReadSignatures(ctx context.Context, repo registries.Repository, image digest.Digest) error {
+func (c *Cache) ReadSignatures(ctx context.Context, repo upstreams.Repository, image digest.Digest) error {
 	var failed error // one form that cannot be read must not hide the other
 	note := func(_ Manifest, err error) {
-		if !registries.HasStatus(err, http.StatusNotFound) {
+		if !upstreams.HasStatus(err, http.StatusNotFound) {
 			failed = cmp.Or(failed, err)
 		}
 	}
@@ -102,7 +102,7 @@ func (c *Cache) ReadSignatures(ctx context.Context, repo registries.Repository, 
 
 // CheckReferrer returns an error with status 404 unless the manifest d has the subject image. A list under a tag can
 // name any other image of the repository.
-func (c *Cache) CheckReferrer(ctx context.Context, repo registries.Repository, image, d digest.Digest) error {
+func (c *Cache) CheckReferrer(ctx context.Context, repo upstreams.Repository, image, d digest.Digest) error {
 	m, err := c.ListedManifest(ctx, repo, d)
 	if err == nil && contentOrNone(m, nil).Subject.Digest != image {
 		return NotFound(repo, "the referrer "+d.String())

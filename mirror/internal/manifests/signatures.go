@@ -11,9 +11,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/oci/sigformat"
-	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // Two lists lead to the signatures of an image: its referrers, and the manifest under cosign's tag. Both are stored
@@ -33,11 +33,11 @@ func referrersName(d digest.Digest) string { return "referrers " + d.String() }
 
 // Referrers returns an index of all manifests that upstream lists as referrers of d. The error is
 // registry.ErrTooManyReferrers, or one of Manifest.
-func (c *Cache) Referrers(ctx context.Context, repo registries.Repository, d digest.Digest) (Manifest, error) {
+func (c *Cache) Referrers(ctx context.Context, repo upstreams.Repository, d digest.Digest) (Manifest, error) {
 	list, err := c.referrersList(ctx, repo, d)
 	if err == nil && len(list.Content) == 0 {
 		return Manifest{}, fmt.Errorf("%s has more than %d referrers, or 4 MiB of them: %w: delete those that nobody needs",
-			d, registries.MaxReferrers, registry.ErrTooManyReferrers)
+			d, upstreams.MaxReferrers, registry.ErrTooManyReferrers)
 	}
 	return list, err
 }
@@ -45,7 +45,7 @@ func (c *Cache) Referrers(ctx context.Context, repo registries.Repository, d dig
 // noList stands for a tag that is missing, and for referrers that are too many.
 func noList() Manifest { return Manifest{Digest: digest.FromBytes(nil)} }
 
-func (c *Cache) referrersList(ctx context.Context, repo registries.Repository, d digest.Digest) (Manifest, error) {
+func (c *Cache) referrersList(ctx context.Context, repo upstreams.Repository, d digest.Digest) (Manifest, error) {
 	up, err := c.cfg.Upstreams.Find(repo.Upstream)
 	if err != nil {
 		return Manifest{}, err
@@ -56,16 +56,16 @@ func (c *Cache) referrersList(ctx context.Context, repo registries.Repository, d
 }
 
 // signatureTag returns the manifest under cosign's tag.
-func (c *Cache) signatureTag(ctx context.Context, repo registries.Repository, tag string) (Manifest, error) {
+func (c *Cache) signatureTag(ctx context.Context, repo upstreams.Repository, tag string) (Manifest, error) {
 	list, err := c.currentList(ctx, repo, tag, func(ctx context.Context, last Manifest) (Manifest, error) {
 		if len(last.Content) == 0 {
 			last = Manifest{}
 		}
 		list, err := c.fetchManifest(ctx, repo, tag, last)
-		if registries.HasStatus(err, http.StatusNotFound) {
+		if upstreams.HasStatus(err, http.StatusNotFound) {
 			return noList(), nil
 		}
-		if registries.Refused(err) || registries.HasStatus(err, http.StatusBadRequest) { // see registry.MayLackTag
+		if upstreams.Refused(err) || upstreams.HasStatus(err, http.StatusBadRequest) { // see registry.MayLackTag
 			image, _ := sigformat.SubjectOf(tag)
 			if _, err := c.referrersList(ctx, repo, image); err == nil {
 				return noList(), nil
@@ -80,8 +80,8 @@ func (c *Cache) signatureTag(ctx context.Context, repo registries.Repository, ta
 }
 
 // NotFound returns the error with which upstream would say that it lacks something.
-func NotFound(repo registries.Repository, what string) error {
-	return &registries.UpstreamError{
+func NotFound(repo upstreams.Repository, what string) error {
+	return &upstreams.UpstreamError{
 		Upstream: repo.Upstream, Repository: repo.Name, Status: http.StatusNotFound,
 		Err: fmt.Errorf("%s does not exist", what),
 	}
@@ -92,9 +92,9 @@ type askList func(ctx context.Context, last Manifest) (Manifest, error)
 
 // currentList returns a list that is at most listFor old, or the stored one while upstream is down.
 func (c *Cache) currentList(
-	ctx context.Context, repo registries.Repository, name string, ask askList,
+	ctx context.Context, repo upstreams.Repository, name string, ask askList,
 ) (Manifest, error) {
-	key := registries.ObjectKey{Repo: repo, What: name}
+	key := upstreams.ObjectKey{Repo: repo, What: name}
 	if d, _, fresh := c.lists.Get(key, time.Now()); fresh {
 		if none := noList(); d == none.Digest {
 			return none, nil
@@ -106,7 +106,7 @@ func (c *Cache) currentList(
 	last, lastErr := c.storedList(repo, name)
 	if lastErr == nil {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, listWait, registries.ErrSlow)
+		ctx, cancel = context.WithTimeoutCause(ctx, listWait, upstreams.ErrSlow)
 		defer cancel()
 	}
 	list, err := c.askManifest(ctx, repo, name, func(ctx context.Context) (Manifest, error) {
@@ -120,20 +120,20 @@ func (c *Cache) currentList(
 }
 
 func isOutage(err error) bool {
-	e, ok := errors.AsType[*registries.UpstreamError](err)
-	return errors.Is(err, registries.ErrSlow) || ok && e.Down() && !errors.Is(err, registries.ErrWrongBytes)
+	e, ok := errors.AsType[*upstreams.UpstreamError](err)
+	return errors.Is(err, upstreams.ErrSlow) || ok && e.Down() && !errors.Is(err, upstreams.ErrWrongBytes)
 }
 
 // refreshList asks upstream for a list. It writes to the disk only if the list has changed.
 func (c *Cache) refreshList(
-	ctx context.Context, key registries.ObjectKey, last Manifest, ask askList,
+	ctx context.Context, key upstreams.ObjectKey, last Manifest, ask askList,
 ) (Manifest, error) {
 	list, err := ask(ctx, last)
 	if errors.Is(err, registry.ErrTooManyReferrers) { // a wrong answer must not replace what is on the disk
 		c.lists.Put(key, noList().Digest, time.Now())
 		return noList(), nil
 	}
-	if registries.Refused(err) {
+	if upstreams.Refused(err) {
 		return Manifest{}, errors.Join(err, c.store.deleteTag(key.Repo, key.What))
 	}
 	if err != nil {
@@ -154,7 +154,7 @@ func (c *Cache) refreshList(
 }
 
 // storedList returns what upstream has last sent to the account. Nothing is stored for Pods.
-func (c *Cache) storedList(repo registries.Repository, name string) (Manifest, error) {
+func (c *Cache) storedList(repo upstreams.Repository, name string) (Manifest, error) {
 	known, err := c.store.ReadTag(repo, name)
 	if err != nil {
 		return Manifest{}, err

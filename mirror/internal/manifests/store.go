@@ -16,8 +16,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/mirror/internal/writebehind"
+	"github.com/shoal-project/shoal/mirror/internal/background"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // Store keeps manifests, the last known digests of tags, and notes about who may read what. Its size is
@@ -33,14 +33,14 @@ type Store struct {
 	files *limitedFolders // manifests and tags
 	notes *limitedFolders
 	// writer writes all files. Notes are never synced: if one is lost, the registry is asked.
-	writer *writebehind.Files
+	writer *background.Files
 
 	converting *sync.Mutex // see firstlayout.go
 }
 
 // OpenStore opens the store in dir. It uses up to limit bytes: half for manifests and tags, half for notes. The store
 // can be used after an error, too.
-func OpenStore(dir string, limit int64, writer *writebehind.Files) (Store, error) {
+func OpenStore(dir string, limit int64, writer *background.Files) (Store, error) {
 	s := Store{manifestsDir: filepath.Join(dir, "manifests"), tagsDir: filepath.Join(dir, "tags"), notesDir: filepath.Join(dir, "blobs")}
 	s.files = &limitedFolders{limit: limit / 2, folders: []string{s.manifestsDir, s.tagsDir}}
 	s.notes = &limitedFolders{limit: limit / 2, folders: []string{s.notesDir}}
@@ -78,14 +78,14 @@ func (s Store) saveFile(name string, content []byte) {
 
 // KnownTag records the digest that a tag pointed to when upstream was last asked.
 type KnownTag struct {
-	Repository registries.Repository `json:"source"`
-	Tag        string                `json:"tag"`
-	Digest     digest.Digest         `json:"digest"`
-	Checked    time.Time             `json:"checked"`
+	Repository upstreams.Repository `json:"source"`
+	Tag        string               `json:"tag"`
+	Digest     digest.Digest        `json:"digest"`
+	Checked    time.Time            `json:"checked"`
 }
 
 // ReadTag returns what is known about a tag. The error is fs.ErrNotExist if nothing is known.
-func (s Store) ReadTag(repo registries.Repository, tag string) (KnownTag, error) {
+func (s Store) ReadTag(repo upstreams.Repository, tag string) (KnownTag, error) {
 	name, ok := s.tagFile(repo, tag)
 	if !ok {
 		return KnownTag{}, fs.ErrNotExist
@@ -120,7 +120,7 @@ func (s Store) SaveTag(known KnownTag) error {
 	return nil
 }
 
-func (s Store) deleteTag(repo registries.Repository, tag string) error {
+func (s Store) deleteTag(repo upstreams.Repository, tag string) error {
 	name, ok := s.tagFile(repo, tag)
 	if !ok {
 		return nil
@@ -130,14 +130,14 @@ func (s Store) deleteTag(repo registries.Repository, tag string) error {
 
 // tagFile returns the file for what an account knows about a tag. ok is false for Pods, about which nothing is
 // written to disk.
-func (s Store) tagFile(repo registries.Repository, tag string) (name string, ok bool) {
+func (s Store) tagFile(repo upstreams.Repository, tag string) (name string, ok bool) {
 	by, ok := repo.Account().NameOnDisk()
 	return filepath.Join(s.tagsDir, hashOf(by+" "+repo.Upstream+"/"+repo.Name+":"+tag)), ok
 }
 
 // NoteReadable notes that a repository let its account read a blob or a manifest. The mirror relies on the note while
 // upstream is down.
-func (s Store) noteReadable(key registries.ObjectKey, size int64) error {
+func (s Store) noteReadable(key upstreams.ObjectKey, size int64) error {
 	name, ok := s.readableFile(key)
 	if !ok {
 		return nil
@@ -147,7 +147,7 @@ func (s Store) noteReadable(key registries.ObjectKey, size int64) error {
 
 // WasReadable reports whether the account has read the object before, and was not refused since. The size must
 // be the same as then: otherwise the account got something else, such as a login page.
-func (s Store) WasReadable(key registries.ObjectKey, size int64) bool {
+func (s Store) WasReadable(key upstreams.ObjectKey, size int64) bool {
 	name, ok := s.readableFile(key)
 	if !ok || s.hasNote(name, strconv.FormatInt(size, 10)) {
 		return ok
@@ -156,7 +156,7 @@ func (s Store) WasReadable(key registries.ObjectKey, size int64) bool {
 	return s.hasNote(name, strconv.FormatInt(size, 10))
 }
 
-func (s Store) forgetReadable(key registries.ObjectKey) error {
+func (s Store) forgetReadable(key upstreams.ObjectKey) error {
 	name, ok := s.readableFile(key)
 	if !ok {
 		return nil
@@ -167,7 +167,7 @@ func (s Store) forgetReadable(key registries.ObjectKey) error {
 
 // readableFile returns the path of the note for an object. ok is false for Pods, about which nothing is written to
 // disk.
-func (s Store) readableFile(key registries.ObjectKey) (name string, ok bool) {
+func (s Store) readableFile(key upstreams.ObjectKey) (name string, ok bool) {
 	by, ok := key.Repo.Account().NameOnDisk()
 	return filepath.Join(s.notesDir, hashOf(by+" "+key.Repo.Upstream+"/"+key.Repo.Name+" "+key.What)), ok
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/mirror/internal/writebehind"
+	"github.com/shoal-project/shoal/mirror/internal/background"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 const mib = 1 << 20
@@ -20,7 +20,7 @@ const mib = 1 << 20
 // TestManifestsAreBounded: manifests do not fill the disk, and one that is in use stays.
 func TestManifestsAreBounded(t *testing.T) {
 	const limit = 1 * mib
-	s, err := OpenStore(t.TempDir(), 2*limit, writebehind.New(slog.New(slog.DiscardHandler))) // half of it is for notes
+	s, err := OpenStore(t.TempDir(), 2*limit, background.NewFiles(slog.New(slog.DiscardHandler))) // half of it is for notes
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,12 +56,12 @@ func TestManifestsAreBounded(t *testing.T) {
 
 // TestNotesAreBounded: a registry can claim to have any number of blobs, but the number of notes about them is limited.
 func TestNotesAreBounded(t *testing.T) {
-	s, err := OpenStore(t.TempDir(), 200*minFileSize, writebehind.New(slog.New(slog.DiscardHandler)))
+	s, err := OpenStore(t.TempDir(), 200*minFileSize, background.NewFiles(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range 1000 {
-		if err := s.noteReadable(registries.ObjectKey{Repo: registries.Repository{Upstream: "evil.example.com"}, What: strconv.Itoa(i)}, mib); err != nil {
+		if err := s.noteReadable(upstreams.ObjectKey{Repo: upstreams.Repository{Upstream: "evil.example.com"}, What: strconv.Itoa(i)}, mib); err != nil {
 			t.Fatal(err)
 		}
 	}

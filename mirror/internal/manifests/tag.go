@@ -10,12 +10,12 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/mirror/internal/registries"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // manifestByTag is ManifestSince for a tag.
 func (c *Cache) manifestByTag(
-	ctx context.Context, repo registries.Repository, tag string, since time.Time,
+	ctx context.Context, repo upstreams.Repository, tag string, since time.Time,
 ) (_ Manifest, isStale bool, _ error) {
 	known, err := c.store.ReadTag(repo, tag)
 	if err == nil && c.isFresh(known, since) {
@@ -27,14 +27,14 @@ func (c *Cache) manifestByTag(
 		return Manifest{}, false, err
 	}
 	manifest, err := c.askForTag(ctx, repo, tag, known.Digest, since)
-	refusal, isUpstream := errors.AsType[*registries.UpstreamError](err)
+	refusal, isUpstream := errors.AsType[*upstreams.UpstreamError](err)
 	switch {
-	case known.Digest == "", !isUpstream && !errors.Is(err, registries.ErrSlow):
+	case known.Digest == "", !isUpstream && !errors.Is(err, upstreams.ErrSlow):
 		return manifest, false, err
 	case !isUpstream: // upstream has not answered yet
-	case registries.Refused(err):
+	case upstreams.Refused(err):
 		return Manifest{}, false, errors.Join(err, c.store.deleteTag(repo, tag))
-	case !refusal.Down() || errors.Is(err, registries.ErrWrongBytes):
+	case !refusal.Down() || errors.Is(err, upstreams.ErrWrongBytes):
 		return Manifest{}, false, err
 	}
 	last, lastErr := c.store.readManifest(known.Digest)
@@ -59,11 +59,11 @@ func (c *Cache) isFresh(known KnownTag, since time.Time) bool {
 // askForTag returns the answer to a request that has begun at `since` or later. A running request may
 // have read the tag before a push. All callers that arrive during it share the next one.
 func (c *Cache) askForTag(
-	ctx context.Context, repo registries.Repository, tag string, known digest.Digest, since time.Time,
+	ctx context.Context, repo upstreams.Repository, tag string, known digest.Digest, since time.Time,
 ) (Manifest, error) {
 	// An outage may have ended, so a caller that needs a new answer does not wait for the pause after it.
 	if err := c.cfg.Failures.Recent(requestKey(repo, tag), time.Now()); err != nil {
-		limitsRate := registries.HasStatus(err, http.StatusTooManyRequests)
+		limitsRate := upstreams.HasStatus(err, http.StatusTooManyRequests)
 		if asksAgain := !since.IsZero() && isOutage(err) && !limitsRate; !asksAgain {
 			return Manifest{}, err
 		}
@@ -79,7 +79,7 @@ func (c *Cache) askForTag(
 }
 
 // refreshTag asks upstream which manifest a tag points to now. known is its last known digest, or "".
-func (c *Cache) refreshTag(ctx context.Context, repo registries.Repository, tag string, known digest.Digest) (Manifest, error) {
+func (c *Cache) refreshTag(ctx context.Context, repo upstreams.Repository, tag string, known digest.Digest) (Manifest, error) {
 	asked := time.Now()
 	var last Manifest
 	if known != "" {

@@ -13,16 +13,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/shoal-project/shoal/internal/hubapi"
-	"github.com/shoal-project/shoal/internal/hubcache"
 	"github.com/shoal-project/shoal/internal/recent"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/source/modelhub"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientapi"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
+	"github.com/shoal-project/shoal/internal/source/remote"
+	"github.com/shoal-project/shoal/mirror/internal/background"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/mirror/internal/runner"
-	"github.com/shoal-project/shoal/model/source/modelhub"
-	"github.com/shoal-project/shoal/model/source/remote"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // Settings are what the operator chooses.
@@ -30,7 +30,7 @@ type Settings struct {
 	// HuggingFace and ModelScope are the addresses of the sources. "" means the hub itself.
 	HuggingFace, ModelScope string
 	// Allows reports whether a revision of a model is served. It is required. The default branch is "".
-	Allows func(hub hubcache.Hub, name, revision string) bool
+	Allows func(hub clientcache.Hub, name, revision string) bool
 	// PlainTokens accepts tokens without TLS.
 	PlainTokens bool
 	// Patience is how long a request waits for the source's answers. 0 means 5 s: half of huggingface_hub's time limit.
@@ -46,9 +46,9 @@ type Config struct {
 	Settings
 	Blobs     *fill.Cache
 	Notes     manifests.Notes
-	Upstreams *registries.Set
-	Runner    *runner.Runner
-	// FindInImage returns a file of a desired image that was packed from a hubcache.Hub.Repository, or nil.
+	Upstreams *upstreams.Set
+	Runner    *background.Runner
+	// FindInImage returns a file of a desired image that was packed from a clientcache.Hub.Repository, or nil.
 	FindInImage func(ctx context.Context, repository string, sum digest.Digest, size int64) modelhub.OpenRange
 	// Requests counts requests by their result.
 	Requests *prometheus.CounterVec
@@ -60,8 +60,8 @@ type Config struct {
 // Endpoint is the handler of all requests.
 type Endpoint struct {
 	cfg       Config
-	sources   map[hubcache.Hub]*source
-	imageLink registries.Link
+	sources   map[clientcache.Hub]*source
+	imageLink upstreams.Link
 	public    *publicNotes
 
 	snapshots *memo[*snapshot]
@@ -78,11 +78,11 @@ type Endpoint struct {
 
 // source is a model hub.
 type source struct {
-	hub             hubcache.Hub
+	hub             clientcache.Hub
 	address, branch string
 	server          *modelhub.Server
-	forward         *hubapi.Forwarder
-	link            registries.Link
+	forward         *clientapi.Forwarder
+	link            upstreams.Link
 }
 
 // New sends no request.
@@ -92,7 +92,7 @@ func New(cfg Config) (*Endpoint, error) {
 		cfg.Now = time.Now
 	}
 	e := &Endpoint{
-		cfg: cfg, sources: map[hubcache.Hub]*source{}, imageLink: cfg.Upstreams.NewLink(), public: &publicNotes{notes: cfg.Notes},
+		cfg: cfg, sources: map[clientcache.Hub]*source{}, imageLink: cfg.Upstreams.NewLink(), public: &publicNotes{notes: cfg.Notes},
 		snapshots: newMemo(cfg, 64<<20, (*snapshot).memory),
 		documents: newMemo(cfg, 16<<20, func(body []byte) int { return len(body) }),
 		probes:    newMemo(cfg, 16<<20, func(bool) int { return 0 }),
@@ -100,16 +100,16 @@ func New(cfg Config) (*Endpoint, error) {
 		listing:   semaphore.NewWeighted(maxListings), smallFiles: semaphore.NewWeighted(2 * maxSmall),
 		named: recent.New[string, struct{}](24*time.Hour, 1<<14), outages: recent.New[*source, struct{}](time.Minute, 2),
 	}
-	return e, errors.Join(e.addSource(hubcache.HuggingFace, cfg.HuggingFace, "main"), e.addSource(hubcache.ModelScope, cfg.ModelScope, "master"))
+	return e, errors.Join(e.addSource(clientcache.HuggingFace, cfg.HuggingFace, "main"), e.addSource(clientcache.ModelScope, cfg.ModelScope, "master"))
 }
 
-func (e *Endpoint) addSource(hub hubcache.Hub, address, branch string) (err error) {
+func (e *Endpoint) addSource(hub clientcache.Hub, address, branch string) (err error) {
 	s := &source{hub: hub, address: hub.Endpoint(address), branch: branch, link: e.cfg.Upstreams.NewLink()}
 	options := remote.Options{Retry: e.cfg.Retry, Log: e.cfg.Logger, CountRead: func(n int) { e.cfg.ReadBytes.Add(float64(n)) }}
 	if s.server, err = modelhub.NewServer(hub, s.address, options); err != nil {
 		return err
 	}
-	s.forward, err = hubapi.NewForwarder(hubapi.ForwarderConfig{
+	s.forward, err = clientapi.NewForwarder(clientapi.ForwarderConfig{
 		Upstream: s.address, Log: e.cfg.Logger, NetworkAdvice: "try again later, or check the network and the proxy of Shoal's mirror",
 		TrustAdvice: "give Shoal's mirror its authority, in the Helm value certificates.extraCAs or in SSL_CERT_FILE",
 	})
@@ -128,9 +128,9 @@ func (e *Endpoint) Close() {
 // request is a read of one model.
 type request struct {
 	*http.Request
-	hubapi.Route
+	clientapi.Route
 	source *source
-	// repository is the model's hubcache.Hub.Repository.
+	// repository is the model's clientcache.Hub.Repository.
 	repository string
 	token      string
 	// deadline ends the wait for the source's answers.
@@ -148,8 +148,8 @@ func (q *request) firstByteDeadline() time.Time { return q.deadline.Add(3 * time
 
 // ServeHTTP implements http.Handler.
 func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	route := hubapi.Parse(r)
-	q := &request{Request: r, Route: route, source: e.sources[route.Hub], token: hubapi.Token(r), deadline: time.Now().Add(e.cfg.Patience)}
+	route := clientapi.Parse(r)
+	q := &request{Request: r, Route: route, source: e.sources[route.Hub], token: clientapi.Token(r), deadline: time.Now().Add(e.cfg.Patience)}
 	q.repository = route.Hub.Repository(q.source.address, route.Name)
 	result := "answered"
 	defer func() { e.cfg.Requests.WithLabelValues(result).Inc() }()
@@ -158,14 +158,14 @@ func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if status == http.StatusForbidden { // otherwise huggingface_hub tells its user to check the connection
 			w.Header().Set("X-Error-Code", "GatedRepo")
 		}
-		hubapi.Decline(w, status, reason)
+		clientapi.Decline(w, status, reason)
 		return
 	}
 	switch err := e.answer(w, q); { //nolint:contextcheck // q has the context
 	case r.Context().Err() != nil:
 	case errors.Is(err, errDamaged):
 		result = "damaged"
-		hubapi.WriteError(w, http.StatusBadGateway, fmt.Sprintf("%.200q of %s: %v", q.Path, q.Name, errDamaged))
+		clientapi.WriteError(w, http.StatusBadGateway, fmt.Sprintf("%.200q of %s: %v", q.Path, q.Name, errDamaged))
 	case err != nil:
 		result = "forwarded"
 		e.cfg.Logger.DebugContext(r.Context(), "request is forwarded", slog.String("model", q.Name), slog.Any("error", err))
@@ -178,14 +178,14 @@ func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // whyRefused returns no reason for a request that is served.
 func (e *Endpoint) whyRefused(q *request) (status int, reason string) {
-	sendsToken := hubapi.HasLogin(q.Request) || q.Kind == hubapi.Login && q.Method == http.MethodPost
+	sendsToken := clientapi.HasLogin(q.Request) || q.Kind == clientapi.Login && q.Method == http.MethodPost
 	switch {
 	case sendsToken && q.TLS == nil && !e.cfg.PlainTokens:
 		return http.StatusUnauthorized, "this endpoint accepts tokens only over TLS, and yours was sent without. For public models, send none " +
 			"(HF_HUB_DISABLE_IMPLICIT_TOKEN=1). For others, its operator has to give it a certificate, or allow plain tokens"
-	case q.Kind == hubapi.Other || q.LeavesModel():
+	case q.Kind == clientapi.Other || q.LeavesModel():
 		return http.StatusForbidden, "this endpoint only downloads models. For uploads, datasets and everything else, unset HF_ENDPOINT or MODELSCOPE_ENDPOINT"
-	case q.Kind == hubapi.Login || e.cfg.Allows(q.Hub, q.Name, q.Revision):
+	case q.Kind == clientapi.Login || e.cfg.Allows(q.Hub, q.Name, q.Revision):
 		return 0, ""
 	}
 	if _, _, isNamed := e.named.Get(q.repository+q.Revision, e.cfg.Now()); isNamed {
@@ -201,13 +201,13 @@ var errForSource = errors.New("only the source answers this kind of request")
 // answer has written nothing if it returns an error.
 func (e *Endpoint) answer(w http.ResponseWriter, q *request) error {
 	switch q.Kind {
-	case hubapi.Login, hubapi.AuthCheck, hubapi.XetToken:
+	case clientapi.Login, clientapi.AuthCheck, clientapi.XetToken:
 		return errForSource
-	case hubapi.Tree:
-		if hubapi.WantsDetails(q.URL.Query()) {
+	case clientapi.Tree:
+		if clientapi.WantsDetails(q.URL.Query()) {
 			return errForSource
 		}
-	case hubapi.Info, hubapi.Refs:
+	case clientapi.Info, clientapi.Refs:
 		target, ask := e.documentOf(q)
 		_, _ = e.documents.join(target, "", q.deadline, ask) // beside the list; answerDocument gets the result
 	}
@@ -217,9 +217,9 @@ func (e *Endpoint) answer(w http.ResponseWriter, q *request) error {
 	}
 	e.named.Put(q.repository+s.Commit, struct{}{}, e.cfg.Now())
 	switch q.Kind {
-	case hubapi.File:
+	case clientapi.File:
 		return e.answerFile(w, q, s)
-	case hubapi.Info, hubapi.Refs:
+	case clientapi.Info, clientapi.Refs:
 		return e.answerDocument(w, q, s)
 	}
 	s.model.Answer(w, q.Request, q.Route)

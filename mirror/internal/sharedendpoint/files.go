@@ -13,12 +13,12 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/source/modelhub"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/model/publish"
-	"github.com/shoal-project/shoal/model/source/modelhub"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 const (
@@ -123,10 +123,10 @@ func (d *download) writeHeader(w http.ResponseWriter, off, n int64, isPartial bo
 
 // fileOf returns the file as it comes from the source.
 func (e *Endpoint) fileOf(d *download, sum digest.Digest) *fill.File {
-	account := registries.Account(fmt.Sprintf("%x", keyOf("", d.grantedTo)))
+	account := upstreams.Account(fmt.Sprintf("%x", keyOf("", d.grantedTo)))
 	return &fill.File{
-		Repo:   registries.Repository{Upstream: d.source.address, Name: fmt.Sprintf("%s of %s", d.Name, d.Hub)}.As(account),
-		Digest: sum, Info: registries.BlobInfo{Size: d.entry.Size, Ranges: d.hasRanges}, Link: d.source.link,
+		Repo:   upstreams.Repository{Upstream: d.source.address, Name: fmt.Sprintf("%s of %s", d.Name, d.Hub)}.As(account),
+		Digest: sum, Info: upstreams.BlobInfo{Size: d.entry.Size, Ranges: d.hasRanges}, Link: d.source.link,
 		OpenRange:  d.source.server.Open(d.reader(d.snapshot.Commit, d.grantedTo), d.entry),
 		NoteDamage: func() { e.noteDamage(d.repository, sum) },
 	}
@@ -161,7 +161,7 @@ func (e *Endpoint) sumOf(d *download) (digest.Digest, error) {
 	}
 	return e.sums.get(d.Context(), d.firstByteDeadline(), name, d.grantedTo, func(ctx context.Context, _ string, _ digest.Digest) (digest.Digest, error) {
 		sum, err := e.storeSmall(ctx, d)
-		if err == nil && (d.entry.Checksum != "" || hubcache.IsCommit(d.snapshot.Commit)) { // otherwise the name may get other content
+		if err == nil && (d.entry.Checksum != "" || clientcache.IsCommit(d.snapshot.Commit)) { // otherwise the name may get other content
 			e.cfg.Notes.Save(name, []byte(sum))
 		}
 		return sum, err

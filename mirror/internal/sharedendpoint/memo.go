@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
-	"github.com/shoal-project/shoal/mirror/internal/runner"
-	"github.com/shoal-project/shoal/model/source/modelhub"
+	"github.com/shoal-project/shoal/internal/source/modelhub"
+	"github.com/shoal-project/shoal/mirror/internal/background"
 )
 
 const (
@@ -137,7 +137,7 @@ func (m *memo[T]) join(what, token string, deadline time.Time, ask ask[T]) (*que
 		m.end(key, q, value, err)
 	})
 	if !started {
-		return nil, runner.ErrStopped
+		return nil, background.ErrStopped
 	}
 	m.running++
 	m.putLocked(key, q)

@@ -8,12 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/shoal-project/shoal/mirror/internal/runner"
-	"github.com/shoal-project/shoal/model/source/modelhub"
+	"github.com/shoal-project/shoal/internal/source/modelhub"
+	"github.com/shoal-project/shoal/mirror/internal/background"
 )
 
 func startMemo(t *testing.T, limit int) *memo[int] {
-	cfg := Config{Settings: Settings{Now: time.Now}, Runner: runner.New()}
+	cfg := Config{Settings: Settings{Now: time.Now}, Runner: background.NewRunner()}
 	go cfg.Runner.Run(t.Context())
 	return newMemo(cfg, limit, func(size int) int { return size })
 }

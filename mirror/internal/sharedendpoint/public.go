@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"sync"
 
+	"github.com/shoal-project/shoal/internal/source/modelhub"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
-	"github.com/shoal-project/shoal/model/source/modelhub"
 )
 
 // publicNotes keeps on the disk what the source has answered without a token.

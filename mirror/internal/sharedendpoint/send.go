@@ -13,11 +13,11 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/pullapi"
-	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
+	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/source/modelhub"
+	"github.com/shoal-project/shoal/internal/traffic/tlsbatch"
 	"github.com/shoal-project/shoal/mirror/internal/fill"
-	"github.com/shoal-project/shoal/mirror/internal/registries"
-	"github.com/shoal-project/shoal/model/source/modelhub"
+	"github.com/shoal-project/shoal/mirror/upstreams"
 )
 
 // These clients compare no checksum, and resume a broken download with a range. So it is not enough to break the
@@ -68,7 +68,7 @@ func (e *Endpoint) send(w http.ResponseWriter, d *download, file *fill.File) err
 	}
 	body, err := e.open(d, file, off, n, wasDamaged)
 	switch {
-	case errors.Is(err, registries.ErrWrongBytes), errors.Is(err, fill.ErrDamaged), err != nil && wasDamaged:
+	case errors.Is(err, upstreams.ErrWrongBytes), errors.Is(err, fill.ErrDamaged), err != nil && wasDamaged:
 		return errDamaged // nobody would check what the source sends
 	case err != nil:
 		return err

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/hubapi"
-	"github.com/shoal-project/shoal/internal/hubcache"
-	"github.com/shoal-project/shoal/model/source/modelhub"
+	"github.com/shoal-project/shoal/internal/source/modelhub"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientapi"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 // maxListings is how many lists and documents are read at once. Each can take tens of MiB.
@@ -23,28 +23,28 @@ const maxListings = 16
 // snapshot is all files of a revision. It does not change.
 type snapshot struct {
 	*modelhub.Snapshot
-	model hubapi.Model
+	model clientapi.Model
 }
 
 func newSnapshot(name, revision string, listed *modelhub.Snapshot) *snapshot {
-	m := hubapi.Model{Name: name, Commit: listed.Commit, Refs: []string{revision}, Files: map[string]hubcache.Listed{}}
+	m := clientapi.Model{Name: name, Commit: listed.Commit, Refs: []string{revision}, Files: map[string]clientcache.Listed{}}
 	isFolder := map[string]bool{".": true, "/": true}
 	for _, f := range listed.Files {
-		m.Entries = append(m.Entries, hubcache.File{Path: f.Path, Size: f.Size})
+		m.Entries = append(m.Entries, clientcache.File{Path: f.Path, Size: f.Size})
 		for dir := path.Dir(f.Path); !isFolder[dir]; dir = path.Dir(dir) {
-			isFolder[dir], m.Entries = true, append(m.Entries, hubcache.File{Path: dir, IsDir: true})
+			isFolder[dir], m.Entries = true, append(m.Entries, clientcache.File{Path: dir, IsDir: true})
 		}
 		switch kind, sum, _ := strings.Cut(f.Checksum, ":"); kind {
 		case "git-blob":
-			m.Files[f.Path] = hubcache.Listed{Size: f.Size, BlobID: sum}
+			m.Files[f.Path] = clientcache.Listed{Size: f.Size, BlobID: sum}
 		case "sha256":
-			m.Files[f.Path] = hubcache.Listed{Size: f.Size, BlobID: hubcache.PointerHash(m.Commit, sum, f.Size), SHA256: sum}
+			m.Files[f.Path] = clientcache.Listed{Size: f.Size, BlobID: clientcache.PointerHash(m.Commit, sum, f.Size), SHA256: sum}
 		}
 	}
-	slices.SortFunc(m.Entries, func(a, b hubcache.File) int { return strings.Compare(a.Path, b.Path) })
+	slices.SortFunc(m.Entries, func(a, b clientcache.File) int { return strings.Compare(a.Path, b.Path) })
 	m.RefuseEntry = func(w http.ResponseWriter, path string) {
 		w.Header().Set("X-Repo-Commit", listed.Commit) // the list is complete, so the client may remember this
-		hubapi.WriteNotFound(w, "EntryNotFound", fmt.Sprintf("%s has no %.200q in the commit %s", name, path, listed.Commit))
+		clientapi.WriteNotFound(w, "EntryNotFound", fmt.Sprintf("%s has no %.200q in the commit %s", name, path, listed.Commit))
 	}
 	return &snapshot{listed, m}
 }

@@ -13,12 +13,12 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/draft"
-	"github.com/shoal-project/shoal/internal/hubcache"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/internal/model/ordinary"
 	"github.com/shoal-project/shoal/internal/oci/digests"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/model/ordinary"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/peer/transfer"
 )
 
@@ -29,7 +29,7 @@ type Image struct {
 	Ordinary *ordinary.Image `json:"foreign,omitempty"`
 	// Lost says why a model image is fetched as an ordinary one.
 	Lost string `json:"lost,omitempty"`
-	// Confirmed means that the image's own repository has every layer. See package access.
+	// Confirmed means that the image's own repository has every layer. See package permission.
 	Confirmed bool `json:"confirmed,omitempty"`
 	// Metadata is set for a model image that was just read, until it is saved with a verdict.
 	Metadata *Metadata `json:"-"`
@@ -82,19 +82,19 @@ func (i *Image) DraftDigest() digest.Digest {
 
 // Checksums returns the checksums of the files, by path. An ordinary image, such as a draft, tells only those of the
 // files that are whole layers.
-func (i *Image) Checksums() map[string]hubcache.Checksum {
-	sums := map[string]hubcache.Checksum{}
+func (i *Image) Checksums() map[string]clientcache.Checksum {
+	sums := map[string]clientcache.Checksum{}
 	if i.Model == nil {
 		for _, l := range i.Ordinary.Layers {
 			if l.Encoding == ordinary.Raw && l.Digest.Algorithm() == digest.SHA256 {
-				sums[l.Path] = hubcache.Checksum{SHA256: l.Digest.Encoded()}
+				sums[l.Path] = clientcache.Checksum{SHA256: l.Digest.Encoded()}
 			}
 		}
 		return sums
 	}
 	for _, l := range i.Model.Layers {
 		for _, f := range l.Files {
-			sum := hubcache.Checksum{SHA256: f.SHA256.Encoded()}
+			sum := clientcache.Checksum{SHA256: f.SHA256.Encoded()}
 			if blob, isOfGit := strings.CutPrefix(f.SourceChecksum, "git-blob:"); isOfGit {
 				sum.GitBlob = blob
 			}

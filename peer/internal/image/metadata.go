@@ -9,9 +9,9 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/digests"
-	"github.com/shoal-project/shoal/internal/registry"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 )
 
 // Metadata has the documents that describe a model image, byte for byte as in the registry. So a node that knows the

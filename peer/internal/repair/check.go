@@ -9,9 +9,9 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/layers"
-	"github.com/shoal-project/shoal/peer/store"
 )
 
 // This file is the cheap check: it compares what stat says about the files of models with what was verified.

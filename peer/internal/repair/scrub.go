@@ -16,7 +16,7 @@ import (
 )
 
 // This file is the full check (peer.Config.VerifyEvery), which finds bytes that have changed without a new
-// modification time. The check after a crash or a power failure is in peer/store/recover.go.
+// modification time. The check after a crash or a power failure is in internal/store/recover.go.
 
 // ScrubState is the progress of the full check, as it is saved for a restart.
 type ScrubState struct {

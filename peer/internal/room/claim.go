@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/peer/internal/image"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 )
 
 // Claim is the disk space of one model. It is safe for concurrent use.
@@ -55,7 +55,7 @@ func (c *Claim) LacksRoom() bool { return c.noRoom.Load() }
 func (c *Claim) ForgetCopy() { c.copyBytes.Store(0) }
 
 // BeginAttempt records that the space is in use until end is called. To take it back, the Manager calls stop with
-// advice.ErrGivenUp, and waits for end.
+// nodereport.ErrGivenUp, and waits for end.
 func (c *Claim) BeginAttempt(stop context.CancelCauseFunc) (end func()) {
 	ended := make(chan struct{})
 	c.attempt.Store(&attempt{stop, ended})
@@ -65,7 +65,7 @@ func (c *Claim) BeginAttempt(stop context.CancelCauseFunc) (end func()) {
 // GiveUp ends the current attempt of a claim, and returns when the store may remove the model.
 func (m *Manager) GiveUp(ctx context.Context, c *Claim) error {
 	if a := c.attempt.Load(); a != nil {
-		a.stop(advice.ErrGivenUp)
+		a.stop(nodereport.ErrGivenUp)
 		select {
 		case <-a.ended:
 		case <-ctx.Done():
@@ -82,15 +82,15 @@ func (m *Manager) GiveUp(ctx context.Context, c *Claim) error {
 func (m *Manager) HandleFault(ctx context.Context, c *Claim, err error) error {
 	if errors.Is(err, store.ErrNoSpace) {
 		m.unpinForRoom(c)
-		if refusal, ok := errors.AsType[advice.NoRoomError](err); ok {
+		if refusal, ok := errors.AsType[nodereport.NoRoomError](err); ok {
 			return m.withUnusedImages(ctx, refusal)
 		}
 		m.noteRemoval(c)
 	}
 	if errors.Is(err, store.ErrNoSpace) || errors.Is(err, syscall.ENOSPC) {
-		return fmt.Errorf("the disk of this node is full (%s): %w", advice.OtherDisk, err)
+		return fmt.Errorf("the disk of this node is full (%s): %w", nodereport.OtherDisk, err)
 	}
-	if advice.IsNodeFault(err) {
+	if nodereport.IsNodeFault(err) {
 		return fmt.Errorf("the disk of this node fails: repair it, or choose other nodes: %w", err)
 	}
 	return err
@@ -101,7 +101,7 @@ func (m *Manager) HandleFault(ctx context.Context, c *Claim, err error) error {
 // If containerd had no room, that counts as a removal. The tracker replaces such a node, the store may then remove
 // the unused model, and the tracker may choose the node again.
 func (m *Manager) Release(c *Claim, copyErr error) {
-	if refusal, ok := errors.AsType[advice.NoCopyError](copyErr); ok {
+	if refusal, ok := errors.AsType[nodereport.NoCopyError](copyErr); ok {
 		if m.isOnStoreDisk(refusal.Folder) {
 			c.copyBytes.Store(c.Image().Size())
 		}

@@ -11,15 +11,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/shoal-project/shoal/internal/disk"
-	"github.com/shoal-project/shoal/peer/internal/advice"
-	"github.com/shoal-project/shoal/peer/internal/snapshots"
-	"github.com/shoal-project/shoal/peer/store"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/peer/internal/containerd/snapshots"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 )
 
 // This file is about the disk space that containerd takes: for second copies of models, and for unused images.
 
 // PrepareWithinLimits gives containerd an image of `size` bytes. containerd unpacks a layer only if all remaining ones
-// fit. Otherwise the error is an advice.NoCopyError.
+// fit. Otherwise the error is an nodereport.NoCopyError.
 func (m *Manager) PrepareWithinLimits(
 	ctx context.Context, c *Claim, client *snapshots.Client, image snapshots.Image, size int64,
 ) (snapshots.Prepared, error) {
@@ -37,7 +37,7 @@ func (m *Manager) PrepareWithinLimits(
 	}
 	prepared, err := client.Prepare(ctx, image)
 	_, released := m.cfg.Store.ReserveOutside(ctx, 0, 0)
-	if refusal, ok := errors.AsType[advice.NoCopyError](err); ok {
+	if refusal, ok := errors.AsType[nodereport.NoCopyError](err); ok {
 		refusal.UnusedImages = m.unusedContainerImages(ctx, refusal.Folder, refusal.Missing)
 		return prepared, refusal // it concerns no single layer
 	}
@@ -55,7 +55,7 @@ type diskNeed struct {
 	bytes, later int64
 }
 
-// reserveCopy returns an advice.NoCopyError unless each of containerd's disks has room. On the store's disk,
+// reserveCopy returns an nodereport.NoCopyError unless each of containerd's disks has room. On the store's disk,
 // it removes unused models if necessary, and keeps downloads from taking the room. A second copy displaces no
 // preloaded model.
 func (m *Manager) reserveCopy(ctx context.Context, need snapshots.Need) error {
@@ -69,7 +69,7 @@ func (m *Manager) reserveCopy(ctx context.Context, need snapshots.Need) error {
 			return err
 		}
 		if missing > 0 {
-			return advice.NoCopyError{Why: need.Why, Folder: d.folder, Needed: d.bytes, Missing: missing}
+			return nodereport.NoCopyError{Why: need.Why, Folder: d.folder, Needed: d.bytes, Missing: missing}
 		}
 	}
 	return nil
@@ -133,7 +133,7 @@ type cachedSize struct {
 }
 
 // withUnusedImages adds the unused container images to an error, if they are its cause.
-func (m *Manager) withUnusedImages(ctx context.Context, e advice.NoRoomError) advice.NoRoomError {
+func (m *Manager) withUnusedImages(ctx context.Context, e nodereport.NoRoomError) nodereport.NoRoomError {
 	e.UnusedImages = m.unusedContainerImages(ctx, "", e.Missing)
 	return e
 }

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/shoal-project/shoal/peer/internal/advice"
-	"github.com/shoal-project/shoal/peer/internal/snapshots"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/peer/internal/containerd/snapshots"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/peer/peertest"
-	"github.com/shoal-project/shoal/peer/store"
 )
 
 // TestImageVolumeRoom in test/e2e has a real containerd, and a disk that fills.
@@ -20,22 +20,22 @@ func TestReserveCopy(t *testing.T) {
 	for name, c := range map[string]struct {
 		need        snapshots.Need
 		keepOnOther int64
-		want        *advice.NoCopyError // without missing
+		want        *nodereport.NoCopyError // without missing
 	}{
 		"it fits": {need: snapshots.Need{Unpacked: 9, Blob: 5, SnapshotFolder: own, ContentFolder: own}},
 		"one disk takes snapshots and blob": {
 			need: snapshots.Need{Unpacked: huge, Blob: 5, SnapshotFolder: own, ContentFolder: own},
-			want: &advice.NoCopyError{Folder: own, Needed: huge + 5},
+			want: &nodereport.NoCopyError{Folder: own, Needed: huge + 5},
 		},
 		"the disk of the blob is too small": {
 			need: snapshots.Need{Unpacked: 9, Blob: huge, SnapshotFolder: own, ContentFolder: other},
-			want: &advice.NoCopyError{Folder: other, Needed: huge},
+			want: &nodereport.NoCopyError{Folder: other, Needed: huge},
 		},
 		"the other disk keeps its reserve": {
 			need: snapshots.Need{Unpacked: 9, Blob: 5, SnapshotFolder: other, ContentFolder: own}, keepOnOther: huge,
-			want: &advice.NoCopyError{Folder: other, Needed: 9},
+			want: &nodereport.NoCopyError{Folder: other, Needed: 9},
 		},
-		"the peer sees no folder": {need: snapshots.Need{Unpacked: huge}, want: &advice.NoCopyError{Needed: huge}},
+		"the peer sees no folder": {need: snapshots.Need{Unpacked: huge}, want: &nodereport.NoCopyError{Needed: huge}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			keepFree := func(string) (int64, error) { return c.keepOnOther, nil }
@@ -49,7 +49,7 @@ func TestReserveCopy(t *testing.T) {
 				}
 				return
 			}
-			got, _ := errors.AsType[advice.NoCopyError](err)
+			got, _ := errors.AsType[nodereport.NoCopyError](err)
 			if got.Folder != c.want.Folder || got.Needed != c.want.Needed || got.Missing < huge/2 {
 				t.Errorf("got %v, want %v", err, c.want)
 			}

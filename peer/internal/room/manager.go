@@ -18,11 +18,11 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/peer/internal/containerd/pullthrough"
 	"github.com/shoal-project/shoal/peer/internal/image"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/peer/internal/state"
-	"github.com/shoal-project/shoal/peer/pullthrough"
-	"github.com/shoal-project/shoal/peer/store"
 )
 
 // Config holds the dependencies and settings of a Manager. peer.Config describes the fields of the same names.
@@ -133,7 +133,7 @@ func (m *Manager) Reserve(ctx context.Context, c *Claim, img *image.Image) (rele
 		return nil, err
 	}
 	if missing > 0 {
-		return nil, advice.NoRoomError{Missing: missing}
+		return nil, nodereport.NoRoomError{Missing: missing}
 	}
 	if release, err = m.cfg.Store.ReserveSpace(ctx, img.Manifest(), img.Specs()); err == nil {
 		m.removals.noteReturn(img.Manifest(), m.cfg.Now())
@@ -212,7 +212,7 @@ func (m *Manager) dropUnneeded(ctx context.Context, keep []store.Spec) error {
 	return nil
 }
 
-// checkRemoval returns an advice.NoRoomError if the node has removed the image, and nothing has changed since.
+// checkRemoval returns an nodereport.NoRoomError if the node has removed the image, and nothing has changed since.
 func (m *Manager) checkRemoval(ctx context.Context, c *Claim, img *image.Image) error {
 	r, known := m.removals.get(img.Manifest())
 	if !known || r.IsBack || m.cfg.Demands().of(c).Awaited || m.cfg.Store.HasBlobs(img.Specs()) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/peer/internal/advice"
+	"github.com/shoal-project/shoal/peer/internal/nodereport"
 	"github.com/shoal-project/shoal/peer/internal/state"
 )
 
@@ -48,7 +48,7 @@ type removal struct {
 	MostRoom int64 `json:"mostRoom,omitempty"`
 }
 
-// check returns an advice.NoRoomError unless something has changed since the removal. These are the changes:
+// check returns an nodereport.NoRoomError unless something has changed since the removal. These are the changes:
 //
 //   - After the first removal: there is room for the Margin. Something else must have freed it.
 //   - After a further removal, such room is known to come and go. It counts when it has lasted twice as long as the last
@@ -65,9 +65,9 @@ func (r *removal) check(room int64, now time.Time, maxWait time.Duration) error 
 	case r.IsBack:
 		return nil
 	case room < r.Margin:
-		return advice.NoRoomError{Missing: r.Margin - room, Removed: true}
+		return nodereport.NoRoomError{Missing: r.Margin - room, Removed: true}
 	case now.Before(until) && room < r.MostRoom+r.Margin:
-		return advice.NoRoomError{Missing: r.MostRoom + r.Margin - room, Removed: true, Until: until}
+		return nodereport.NoRoomError{Missing: r.MostRoom + r.Margin - room, Removed: true, Until: until}
 	}
 	r.MostRoom = max(r.MostRoom, room)
 	return nil

@@ -9,8 +9,8 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/peer/internal/state"
-	"github.com/shoal-project/shoal/peer/store"
 	"github.com/shoal-project/shoal/tracker/client"
 )
 

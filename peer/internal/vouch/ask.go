@@ -11,9 +11,9 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
-	"github.com/shoal-project/shoal/internal/signature"
-	"github.com/shoal-project/shoal/internal/stream/jsonlimit"
-	"github.com/shoal-project/shoal/model"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/signature"
+	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/state"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -101,7 +101,7 @@ func (a *Asker) Hashes(ctx context.Context, l model.Layer) (hashes model.HashLay
 func (a *Asker) Signatures(ctx context.Context, accept func(signature.Evidence) error) error {
 	return a.askNeighbour(ctx, "/signatures", 2*signature.MaxEvidence, func(raw []byte) error {
 		var answer state.Signatures
-		if err := jsonlimit.Unmarshal(raw, &answer, jsonlimit.InManifest); err != nil {
+		if err := stream.UnmarshalJSON(raw, &answer, stream.ValuesInManifest); err != nil {
 			return err
 		}
 		for _, proof := range answer.Proofs[:min(len(answer.Proofs), state.MaxProofs)] {

@@ -1,5 +1,5 @@
 // Package vouch is how the nodes of a cluster hand on the metadata of models while no mirror answers
-// (docs/adr/0016). Offers answers for package peer, and an Asker asks for package access.
+// (docs/adr/0016). Offers answers for package peer, and an Asker asks for package permission.
 //
 // Both sides talk only to nodes of their own cluster. Every answer is verified against the image's digest.
 package vouch

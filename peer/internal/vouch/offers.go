@@ -11,8 +11,8 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/peer/internal/state"
-	"github.com/shoal-project/shoal/peer/store"
 )
 
 // Offers are the models that a node hands on to its neighbours.

@@ -25,9 +25,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/certs/nodesettings"
-	"github.com/shoal-project/shoal/internal/transfer/patience"
-	"github.com/shoal-project/shoal/internal/userinput"
+	"github.com/shoal-project/shoal/internal/text/userinput"
+	"github.com/shoal-project/shoal/internal/traffic/patience"
 )
 
 // Daemon is the common part of a long-running command.
@@ -145,16 +144,16 @@ func (d *Daemon) LoadIdentity(ctx context.Context, self certs.Identity) error {
 // LoadNodeIdentity is LoadIdentity for a peer, which has work to do without a certificate. With --issuer, it does not
 // wait: connections fail until RenewIdentity has got a valid certificate. The caller runs the Follower. It is nil
 // without --issuer.
-func (d *Daemon) LoadNodeIdentity(ctx context.Context, name string) (*nodesettings.Follower, error) {
+func (d *Daemon) LoadNodeIdentity(ctx context.Context, name string) (*certs.SettingsFollower, error) {
 	self := certs.Identity{Role: certs.Node, Name: name, Cluster: d.issuer.cluster}
 	if d.issuer.address == "" || d.Certs == "" {
 		return nil, d.LoadIdentity(ctx, self)
 	}
 	issuer := d.issuer.client()
 	d.renewer = &certs.Renewer{Dir: d.Certs, Identity: self, Authorities: d.issuer.authorities, Request: issuer.Sign, Log: d.Log}
-	settings := &nodesettings.Follower{
+	settings := &certs.SettingsFollower{
 		Dir: d.Certs, Authorities: d.issuer.authorities, Log: d.Log,
-		Request: func(ctx context.Context) ([]byte, error) { return issuer.Get(ctx, nodesettings.Path) },
+		Request: func(ctx context.Context) ([]byte, error) { return issuer.Get(ctx, certs.NodeSettingsPath) },
 	}
 	settings.Load()
 	return settings, d.useBundle(d.renewer.Expect())

@@ -14,12 +14,11 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/kube/podmodels"
 )
 
 // gatherByName reads the annotated Pods of all namespaces. Where Shoal does not serve them, they lack their models.
 func (f *facts) gatherByName(ctx context.Context, cfg *Config) {
-	limits, err := podmodels.LimitMessages(ctx, cfg.Kube.CoreV1(), metav1.NamespaceAll)
+	limits, err := modeluse.LimitMessages(ctx, cfg.Kube.CoreV1(), metav1.NamespaceAll)
 	f.limits, f.annotated.err = limits, cmp.Or(f.addAnnotated(ctx, cfg), err)
 	switch namespaces := slices.DeleteFunc(f.controllerList("by-name-namespaces"), f.isDeleted); {
 	case slices.Contains(namespaces, "*"):
@@ -67,20 +66,20 @@ func judgeByName(r *Report, _ *Config, f *facts) {
 	r.skips(f.annotated.err, checkModels)
 	stuck, others, overLimit := groups{}, groups{}, groups{}
 	for _, pod := range f.annotated.value {
-		switch name, missed := pod.Namespace+"/"+pod.Name, podmodels.Missed(&pod); {
+		switch name, missed := pod.Namespace+"/"+pod.Name, modeluse.Missed(&pod); {
 		case missed && readySince(&pod) == nil && pod.Status.Phase != corev1.PodFailed:
-			stuck.add(podmodels.MissedText, name)
+			stuck.add(modeluse.MissedText, name)
 		case missed:
-			others.add(podmodels.MissedText, name)
+			others.add(modeluse.MissedText, name)
 		case f.limits[pod.UID] != "" && pod.Status.Phase == corev1.PodPending && f.lacksRoom(&pod):
 			overLimit.add(f.limits[pod.UID], name)
 		}
 	}
-	r.addEach(checkModels, Error, stuck, podmodels.MissedAdvice)
-	r.addEach(checkModels, Warning, others, podmodels.MissedAdvice)
+	r.addEach(checkModels, Error, stuck, modeluse.MissedAdvice)
+	r.addEach(checkModels, Warning, others, modeluse.MissedAdvice)
 	r.addEach(checkModels, Error, overLimit, "")
 	for _, d := range f.distributions.value {
-		for _, text := range podmodels.OnEarlierRevisions(d) {
+		for _, text := range modeluse.OnEarlierRevisions(d) {
 			r.add(checkModels, Warning, fmt.Sprintf("%s/%s has moved to %s. %s", d.Namespace, d.Name, d.Status.Revision, text),
 				fmt.Sprintf("restart these Pods, or run shoal refresh --undo %s --namespace %s", d.Name, d.Namespace))
 		}
@@ -89,10 +88,10 @@ func judgeByName(r *Report, _ *Config, f *facts) {
 
 // lacksRoom reports whether one of a Pod's models still waits for a limit. An Event stays after the limit was raised.
 func (f *facts) lacksRoom(pod *corev1.Pod) bool {
-	models, _ := modeluse.OfPod(pod.Annotations) // podmodels.Missed has checked it
+	models, _ := modeluse.OfPod(pod.Annotations) // modeluse.Missed has checked it
 	return slices.ContainsFunc(models, func(m modeluse.Model) bool {
 		return !slices.ContainsFunc(f.distributions.value, func(d *v1alpha1.ModelDistribution) bool {
-			return d.Namespace == pod.Namespace && d.Name == m.ClaimName() && !podmodels.WaitsForRoom(d)
+			return d.Namespace == pod.Namespace && d.Name == m.ClaimName() && !modeluse.WaitsForRoom(d)
 		})
 	})
 }

@@ -10,8 +10,8 @@ import (
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
-	"github.com/shoal-project/shoal/internal/terminal/table"
+	"github.com/shoal-project/shoal/internal/kube"
+	"github.com/shoal-project/shoal/internal/text/table"
 )
 
 // enforceLabel is the level of Pod Security in a namespace.
@@ -88,12 +88,12 @@ func judgeVolumes(r *Report, cfg *Config, f *facts) {
 		}
 	}
 	if !r.skips(f.imageVolumes.err, CheckVolumes) {
-		able := slices.DeleteFunc(slices.Clone(f.nodes.value), func(n corev1.Node) bool { return !imagevolumes.OnNode(&n) })
+		able := slices.DeleteFunc(slices.Clone(f.nodes.value), func(n corev1.Node) bool { return !kube.ImageVolumesOnNode(&n) })
 		yes := fmt.Sprintf("supported on %d of %s", len(able), table.Count(len(f.nodes.value), "node", "nodes"))
 		if f.servesOnlyClaims(cfg) {
 			yes += ", but with peer.containerd.enabled=false, each kubelet pulls the image from your registry itself"
 		}
-		judgeKind(v1alpha1.VolumeImage, imagevolumes.WhyNot(f.imageVolumes.value, f.nodes.value), yes)
+		judgeKind(v1alpha1.VolumeImage, kube.WhyNoImageVolumes(f.imageVolumes.value, f.nodes.value), yes)
 	}
 	judgeKind(v1alpha1.VolumeFluid, noFluid, "supported")
 }

@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shoal-project/shoal/internal/terminal/table"
+	"github.com/shoal-project/shoal/internal/text/table"
 )
 
 // transferCost is what a component needs to move bytes.

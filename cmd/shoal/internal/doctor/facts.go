@@ -15,7 +15,7 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/kube/imagevolumes"
+	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
 )
 
@@ -104,7 +104,7 @@ func gather(ctx context.Context, cfg *Config) (*facts, error) {
 	if _, err := cfg.Kube.CoreV1().Namespaces().Get(ctx, namespace, metav1.GetOptions{}); apierrors.IsNotFound(err) {
 		namespace, f.lacksNamespace = metav1.NamespaceDefault, true
 	}
-	f.imageVolumes = known(imagevolumes.Accepted(func(t *corev1.PodTemplate) (*corev1.PodTemplate, error) {
+	f.imageVolumes = known(kube.AcceptsImageVolumes(func(t *corev1.PodTemplate) (*corev1.PodTemplate, error) {
 		return cfg.Kube.CoreV1().PodTemplates(namespace).Create(ctx, t, dryRun())
 	}))
 	if f.isInstalled() {

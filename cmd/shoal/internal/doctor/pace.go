@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/terminal/table"
-	"github.com/shoal-project/shoal/internal/transfer/nodespeed"
+	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
 )
 
 // usualLink is 10 Gbit/s in bytes per second. It stands in for a link that reports no speed: few GPU nodes

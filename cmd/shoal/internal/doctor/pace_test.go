@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeprobe"
-	"github.com/shoal-project/shoal/internal/transfer/nodespeed"
+	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
 )
 
 func speeds(diskMB, linkMB, cacheGiB int64) nodespeed.Speeds {

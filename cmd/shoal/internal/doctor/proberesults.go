@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/terminal/table"
-	"github.com/shoal-project/shoal/internal/transfer/nodespeed"
+	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 

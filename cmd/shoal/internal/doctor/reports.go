@@ -14,11 +14,11 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/controller/diagnosis"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/messages/stuck"
-	"github.com/shoal-project/shoal/internal/terminal/table"
-	"github.com/shoal-project/shoal/internal/transfer/nodespeed"
+	"github.com/shoal-project/shoal/internal/text/stuck"
+	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -242,7 +242,7 @@ func judgeModels(r *Report, _ *Config, f *facts) {
 	for _, d := range f.distributions.value {
 		tried += len(d.Status.Registries)
 		judgeWrites(r, d)
-		if described := distribution.Describe(d); described.NeedsHelp() {
+		if described := diagnosis.Describe(d); described.NeedsHelp() {
 			held[levelOfHeld(d)].add(strings.TrimSpace(described.Summary+" "+described.Advice), d.Namespace+"/"+d.Name)
 		}
 	}

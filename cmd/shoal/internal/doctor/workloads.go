@@ -10,8 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/shoal-project/shoal/internal/kube/podstatus"
-	"github.com/shoal-project/shoal/internal/terminal/table"
+	"github.com/shoal-project/shoal/internal/kube"
+	"github.com/shoal-project/shoal/internal/text/table"
 )
 
 const (
@@ -214,14 +214,14 @@ func firstNotReady(pods []corev1.Pod, component string) string {
 
 // readySince returns nil if a Pod is not ready.
 func readySince(p *corev1.Pod) *metav1.Time {
-	if c := podstatus.Condition(p, corev1.PodReady); c.Status == corev1.ConditionTrue {
+	if c := kube.PodCondition(p, corev1.PodReady); c.Status == corev1.ConditionTrue {
 		return &c.LastTransitionTime
 	}
 	return nil
 }
 
 func whyNotReady(p *corev1.Pod) string {
-	if c := podstatus.Condition(p, corev1.PodScheduled); c.Status == corev1.ConditionFalse {
+	if c := kube.PodCondition(p, corev1.PodScheduled); c.Status == corev1.ConditionFalse {
 		return c.Message
 	}
 	for _, c := range slices.Concat(p.Status.InitContainerStatuses, p.Status.ContainerStatuses) {

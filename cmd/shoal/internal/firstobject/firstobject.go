@@ -19,9 +19,9 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/model"
-	"github.com/shoal-project/shoal/model/source"
-	"github.com/shoal-project/shoal/model/source/modelhub"
+	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/source"
+	"github.com/shoal-project/shoal/internal/source/modelhub"
 )
 
 // Options are the flags of the command. Namespace and Version are required.

@@ -10,9 +10,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/distribution"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/distribution"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/model/source"
+	"github.com/shoal-project/shoal/internal/source"
 )
 
 func defaults(t *testing.T) Options {

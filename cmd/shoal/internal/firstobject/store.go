@@ -8,7 +8,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/model/source/bucket"
+	"github.com/shoal-project/shoal/internal/source/bucket"
 )
 
 // Store has the flags of shoal push that say where a bucket is.

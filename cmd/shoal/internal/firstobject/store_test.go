@@ -9,7 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/model/source"
+	"github.com/shoal-project/shoal/internal/source"
 )
 
 func TestClusterReadsAStore(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
-	"github.com/shoal-project/shoal/cmd/shoal/internal/usage"
 )
 
 // forwarderLeaveTime is how long a forwarder works after SIGTERM. Its Service still sends connections for a moment.
@@ -24,7 +24,7 @@ func Command() *cobra.Command {
 	d := daemon.Daemon{Name: "forwarder"}
 	cmd := &cobra.Command{
 		Use: "forwarder IP:PORT=HOST:PORT...", Short: "Pass connections from ports of a node to Services",
-		Hidden: true, Args: usage.AtLeast("IP:PORT=HOST:PORT"),
+		Hidden: true, Args: cli.AtLeast("IP:PORT=HOST:PORT"),
 		RunE: func(cmd *cobra.Command, routes []string) error { return runForwarder(cmd.Context(), &d, routes) },
 	}
 	d.RegisterBasics(cmd)

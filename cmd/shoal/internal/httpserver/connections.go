@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
+	"github.com/shoal-project/shoal/internal/traffic/tlsbatch"
 )
 
 // perAddress is the maximum number of connections of an address, as a multiple of Config.PerCaller. It is higher than that

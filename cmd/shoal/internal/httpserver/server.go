@@ -12,7 +12,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/transfer/tlsbatch"
+	"github.com/shoal-project/shoal/internal/traffic/tlsbatch"
 )
 
 const (

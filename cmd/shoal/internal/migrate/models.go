@@ -14,8 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/cmd/shoal/internal/distribution"
 	"github.com/shoal-project/shoal/cmd/shoal/internal/firstobject"
-	"github.com/shoal-project/shoal/controller/distribution"
 )
 
 // model is a ModelDistribution that is printed.

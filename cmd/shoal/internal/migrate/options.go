@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/userinput"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 // checkOptions names the flag that has to change, and sets m.registries.

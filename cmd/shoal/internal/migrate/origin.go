@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/model/source/modelhub"
+	"github.com/shoal-project/shoal/internal/source/modelhub"
 )
 
 // originKind is a kind of source, by the scheme that shoal push has for it.

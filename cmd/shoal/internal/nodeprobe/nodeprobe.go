@@ -21,7 +21,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/egress"
-	"github.com/shoal-project/shoal/internal/transfer/nodespeed"
+	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
 )
 
 // ScratchDir is an emptyDir of the Pod. Through it, a probe can try the kubelet's disk without the right to change

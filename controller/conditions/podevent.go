@@ -1,0 +1,24 @@
+package conditions
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/events"
+
+	"github.com/shoal-project/shoal/internal/text/tenant"
+)
+
+// This file records the Events of users' Pods. All loops of the controller use it, so that each
+// Event fits into the API server's limit, and says who must act if the Pod's owner lacks the rights
+// for its remedy.
+
+// PodEvent has the fields of an Event of the API group events.k8s.io.
+type PodEvent struct {
+	Type, Reason, Action, Message string
+}
+
+// RecordPodEvent records an Event of a Pod.
+func RecordPodEvent(to events.EventRecorder, pod *corev1.Pod, e PodEvent) {
+	note := tenant.WhoActs(e.Message)
+	message := Truncate(e.Message, MaxMessageBytes-len(note)) + note
+	to.Eventf(pod, nil, e.Type, e.Reason, e.Action, "%s", message)
+}
