@@ -71,7 +71,7 @@ func (p *Parts) check(ctx context.Context, repo *registry.Repository, image stri
 }
 
 func checkPart(ctx context.Context, repo *registry.Repository, part ocispec.Descriptor) error {
-	if registry.IsManifest(part.MediaType) {
+	if model.IsManifest(part.MediaType) {
 		_, err := repo.CurrentDigest(ctx, part.Digest.String(), part.Digest)
 		return asDamage(err, "the manifest "+part.Digest.String())
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -17,7 +16,6 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/oci/digests"
-	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/stream"
 )
 
@@ -112,7 +110,7 @@ func (i *Image) readMetadata(ctx context.Context, target content.Fetcher) error 
 	}
 	config, err := fetchConfig(ctx, target, manifest.Config)
 	_, noTable := tableDescriptor(manifest.Annotations)
-	if noTable != nil && registry.MirrorLacks(err) {
+	if failed, ok := errors.AsType[RegistryError](err); ok && noTable != nil && failed.MirrorLacks() {
 		// The config would only tell why. Mirrors of release 0.0.1 never stored it.
 		return &OrdinaryError{Reason: noTable}
 	}
@@ -156,14 +154,14 @@ func classifyMetadataError(ctx context.Context, part string, err error) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	refused, told := errors.AsType[*registry.Error](err)
+	refused, told := errors.AsType[RegistryError](err)
 	broken, ok := errors.AsType[*damagedError](err)
 	switch {
 	case ok:
 		return fmt.Errorf("%s: %w", part, broken.error)
 	case errors.Is(err, errdef.ErrNotFound):
 		return &OrdinaryError{MetadataLost: true, Reason: fmt.Errorf("%s is not in the registry", part)}
-	case told && refused.Status != http.StatusNotFound:
+	case told && refused.HTTPStatus() != http.StatusNotFound:
 		return fmt.Errorf("%s: %w", part, err)
 	}
 	return &OrdinaryError{MetadataLost: true, Reason: fmt.Errorf("%s does not fit: %w", part, err)}
@@ -173,13 +171,20 @@ func classifyMetadataError(ctx context.Context, part string, err error) error {
 // still have the right ones.
 type damagedError struct{ error }
 
-// mirrorRepository is a repository that may be on a mirror.
-type mirrorRepository interface {
+// RegistryError is an error of a target that is a registry or a mirror.
+type RegistryError interface {
+	error
+	// HTTPStatus returns the status of the answer, or 0 if there was none.
+	HTTPStatus() int
+	// MirrorLacks reports whether a mirror has answered that it cannot get this from its upstream.
+	MirrorLacks() bool
+}
+
+// MirrorRepository is a repository that may be on a mirror.
+type MirrorRepository interface {
 	// ReportWrongBytes tells the mirror that it has sent wrong bytes for d, so that it checks its copy.
 	ReportWrongBytes(ctx context.Context, d digest.Digest) error
 }
-
-var _ mirrorRepository = (*registry.Repository)(nil)
 
 // fetchMetadata reads a part of the metadata. If a mirror sends wrong bytes, it is told to check
 // its copy.
@@ -188,28 +193,10 @@ func fetchMetadata(ctx context.Context, target content.Fetcher, desc ocispec.Des
 	if !errors.Is(err, content.ErrMismatchedDigest) {
 		return raw, err
 	}
-	if mirror, ok := target.(mirrorRepository); ok {
+	if mirror, ok := target.(MirrorRepository); ok {
 		err = errors.Join(err, mirror.ReportWrongBytes(ctx, desc.Digest))
 	}
 	return nil, &damagedError{err}
-}
-
-// IsIndex reports whether mediaType is an OCI index or a Docker manifest list.
-func IsIndex(mediaType string) bool {
-	return mediaType == ocispec.MediaTypeImageIndex || mediaType == "application/vnd.docker.distribution.manifest.list.v2+json"
-}
-
-// IsImageConfig reports whether mediaType is the config of an image that container runtimes can
-// run.
-func IsImageConfig(mediaType string) bool {
-	return mediaType == ocispec.MediaTypeImageConfig || mediaType == "application/vnd.docker.container.image.v1+json"
-}
-
-// IsForeignLayer reports whether mediaType is a layer that registries do not have, because its
-// licence forbids copying it. OCI calls such layers non-distributable, Docker calls them foreign,
-// for example "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip".
-func IsForeignLayer(mediaType string) bool {
-	return strings.Contains(mediaType, "nondistributable") || strings.Contains(mediaType, ".foreign.")
 }
 
 func fetchJSON(ctx context.Context, target content.Fetcher, desc ocispec.Descriptor, what string, into any) error {

@@ -19,7 +19,6 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/draft"
 	"github.com/shoal-project/shoal/internal/oci/digests"
-	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/stream"
 )
 
@@ -152,7 +151,7 @@ func ResolveByRules(ctx context.Context, target oras.ReadOnlyTarget, reference s
 			return nil, fmt.Errorf("image %s: index: %w", reference, err)
 		}
 	}
-	if !registry.IsManifest(desc.MediaType) || model.IsIndex(desc.MediaType) {
+	if !model.IsManifest(desc.MediaType) || model.IsIndex(desc.MediaType) {
 		return nil, fmt.Errorf("image %s: is a %q: %w", reference, desc.MediaType, ErrUnsupported)
 	}
 	raw, err := fetchManifest(ctx, target, desc)

@@ -113,7 +113,7 @@ func (g *graphReader) readAttached(ctx context.Context, root model.Document) (*i
 		return nil, err
 	}
 	for _, desc := range append(subjects, root.Desc) {
-		if registry.IsManifest(desc.MediaType) {
+		if model.IsManifest(desc.MediaType) {
 			g.manifests[desc.Digest] = true
 			err = cmp.Or(err, g.addReferrers(ctx, desc, 1))
 		}
@@ -230,7 +230,7 @@ func (g *graphReader) addManifest(ctx context.Context, m model.Document, depth i
 }
 
 func (g *graphReader) addChild(ctx context.Context, desc ocispec.Descriptor, depth int) error {
-	if !registry.IsManifest(desc.MediaType) {
+	if !model.IsManifest(desc.MediaType) {
 		return g.addBlob(desc)
 	}
 	if g.manifests[desc.Digest] {
@@ -297,7 +297,7 @@ func (g *graphReader) addReferrers(ctx context.Context, desc ocispec.Descriptor,
 func (g *graphReader) readReferrer(
 	ctx context.Context, desc, r ocispec.Descriptor, maxBytes int,
 ) (model.Document, bool, error) {
-	if !registry.IsManifest(r.MediaType) {
+	if !model.IsManifest(r.MediaType) {
 		g.graph.unread = cmp.Or(g.graph.unread, fmt.Errorf("the referrer %.100q has the unknown type %.100q", r.Digest, r.MediaType))
 		return model.Document{}, false, nil
 	}

@@ -171,7 +171,7 @@ func (s *lateSignatures) sendIfSmall(ctx context.Context, reader *graphReader, m
 	}
 	var size int64
 	for _, blob := range blobs {
-		if registry.IsManifest(blob.MediaType) {
+		if model.IsManifest(blob.MediaType) {
 			return false, nil
 		}
 		size += min(max(blob.Size, 0), maxLateBytes) // a manifest can claim any size

@@ -56,7 +56,7 @@ func (d *destination) pushDocument(ctx context.Context, doc model.Document) erro
 	switch {
 	case err != nil || there:
 		return err
-	case registry.IsManifest(doc.Desc.MediaType) || doc.Desc.Size <= upload.Block:
+	case model.IsManifest(doc.Desc.MediaType) || doc.Desc.Size <= upload.Block:
 		err = d.Push(ctx, doc.Desc, bytes.NewReader(doc.Raw))
 	default: // a file table can be too large for one request
 		_, err = d.uploader.Send(ctx, upload.Bytes(doc.Raw, doc.Desc.Digest))

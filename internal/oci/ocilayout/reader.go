@@ -12,7 +12,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
-	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/model"
 )
 
 const (
@@ -72,7 +72,7 @@ func findImage(from files, reference string) (*image, error) {
 	if m.reference = root.Digest.String(); tag != "" {
 		m.reference, m.tags[tag] = tag, root.Digest
 	}
-	isNamed := func(e ocispec.Descriptor) bool { return nameOf(e) != "" || !registry.IsManifest(e.MediaType) }
+	isNamed := func(e ocispec.Descriptor) bool { return nameOf(e) != "" || !model.IsManifest(e.MediaType) }
 	return m, m.checkComplete(root, slices.DeleteFunc(index.Manifests, isNamed))
 }
 
@@ -80,7 +80,7 @@ func findImage(from files, reference string) (*image, error) {
 func (m *image) addManifests(entries []ocispec.Descriptor) error {
 	for todo := slices.Clone(entries); len(todo) > 0; todo = todo[1:] {
 		desc := ocispec.Descriptor{MediaType: todo[0].MediaType, Digest: todo[0].Digest, Size: todo[0].Size}
-		if _, known := m.manifests[desc.Digest]; known || !registry.IsManifest(desc.MediaType) {
+		if _, known := m.manifests[desc.Digest]; known || !model.IsManifest(desc.MediaType) {
 			continue
 		}
 		if len(m.manifests) == maxManifests || len(todo) > 4*maxManifests {
@@ -160,7 +160,7 @@ func (m *image) checkComplete(root ocispec.Descriptor, unnamed []ocispec.Descrip
 		}
 		todo = append(todo, m.referrers[todo[0].Digest]...)
 		for _, child := range content.Manifests {
-			if registry.IsManifest(child.MediaType) {
+			if model.IsManifest(child.MediaType) {
 				todo = append(todo, child)
 			}
 		}

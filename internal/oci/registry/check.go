@@ -11,6 +11,7 @@ import (
 
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/stream"
 )
@@ -36,7 +37,7 @@ var (
 // Check verifies the digest of manifests and small blobs. Of a larger blob it compares the size and reads the last
 // byte, so it does not find changed bytes. The error may be errdef.ErrNotFound, ErrDamaged or ErrUnread.
 func (r *Repository) Check(ctx context.Context, desc ocispec.Descriptor) error {
-	if IsManifest(desc.MediaType) {
+	if model.IsManifest(desc.MediaType) {
 		_, err := r.readManifest(ctx, desc)
 		if wrong, ok := errors.AsType[*MismatchError](err); ok {
 			return fmt.Errorf("%w: its bytes are %s", ErrDamaged, wrong.Got)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/egress"
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/internal/retry"
 )
@@ -281,11 +282,13 @@ func Reason(err error) string {
 	return err.Error()
 }
 
-// MirrorLacks reports whether a mirror has answered that it cannot get something from its upstream.
-func MirrorLacks(err error) bool {
-	e, ok := errors.AsType[*Error](err)
-	return ok && e.mirror && e.Status != 0 && Unavailable(err)
-}
+var _ model.RegistryError = (*Error)(nil)
+
+// HTTPStatus implements model.RegistryError.
+func (e *Error) HTTPStatus() int { return e.Status }
+
+// MirrorLacks implements model.RegistryError.
+func (e *Error) MirrorLacks() bool { return e.mirror && e.Status != 0 && Unavailable(e) }
 
 // registryErrors returns all errors of type *Error that err wraps or joins.
 func registryErrors(err error) (found []*Error) {

@@ -12,6 +12,7 @@ import (
 	"oras.land/oras-go/v2/errdef"
 	"oras.land/oras-go/v2/registry/remote/errcode"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/stream"
 )
@@ -50,7 +51,7 @@ func (r *Repository) BlobSize(ctx context.Context, d digest.Digest) (int64, erro
 // answer, and if it is wrong, the content is only sent again. Check finds out whether the content is intact.
 func (r *Repository) Exists(ctx context.Context, desc ocispec.Descriptor) (bool, error) {
 	var err error
-	if IsManifest(desc.MediaType) {
+	if model.IsManifest(desc.MediaType) {
 		if _, err = r.head(ctx, "manifests/", desc.Digest, AcceptManifests()); r.doubtsAbsence(err) {
 			_, err = r.GetManifest(ctx, desc.Digest.String())
 		}
@@ -110,7 +111,7 @@ type headAnswer struct {
 // names reports whether the answer for a manifest shows that reference names d.
 func (a headAnswer) names(reference string, d digest.Digest) bool {
 	told := a.header.Get(digestHeader)
-	return told == d.String() || told == "" && reference == d.String() && IsManifest(contentType(a.header))
+	return told == d.String() || told == "" && reference == d.String() && model.IsManifest(contentType(a.header))
 }
 
 // head sends HEAD for a digest. folder is "blobs/" or "manifests/".

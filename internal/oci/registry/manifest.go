@@ -15,6 +15,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/errdef"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/stream"
@@ -206,20 +207,20 @@ func manifestType(told string, raw []byte) (string, error) {
 	if err := stream.UnmarshalJSON(raw, &m, stream.ValuesInManifest); err != nil {
 		return "", fmt.Errorf("the answer is no manifest: %w", err)
 	}
-	toldIndex := told == ocispec.MediaTypeImageIndex || told == dockerList
+	toldIndex := told == ocispec.MediaTypeImageIndex || told == model.MediaTypeDockerList
 	switch isIndex := m.Manifests != nil; {
 	case m.SchemaVersion == 1:
 		return "", errSchema1
-	case IsManifest(m.MediaType):
+	case model.IsManifest(m.MediaType):
 		return m.MediaType, nil
 	case isIndex && m.Config != nil: // clients could disagree about its meaning (CVE-2021-41190)
 		return "", errors.New("the answer is both an index and a manifest")
 	case isIndex && !toldIndex:
 		return ocispec.MediaTypeImageIndex, nil
-	case IsManifest(told) && (m.Config == nil || !toldIndex):
+	case model.IsManifest(told) && (m.Config == nil || !toldIndex):
 		return told, nil
 	case m.Config != nil && strings.HasPrefix(m.Config.MediaType, "application/vnd.docker.container."):
-		return dockerManifest, nil
+		return model.MediaTypeDockerManifest, nil
 	case m.Config != nil || m.SchemaVersion == 2:
 		return ocispec.MediaTypeImageManifest, nil
 	}
@@ -234,19 +235,7 @@ func contentType(header http.Header) string {
 
 func isWebPage(header http.Header) bool { return contentType(header) == "text/html" }
 
-const (
-	dockerList     = "application/vnd.docker.distribution.manifest.list.v2+json"
-	dockerManifest = "application/vnd.docker.distribution.manifest.v2+json"
-)
-
-var manifestTypes = []string{
-	ocispec.MediaTypeImageIndex, ocispec.MediaTypeImageManifest, dockerList, dockerManifest,
-	"application/vnd.oci.artifact.manifest.v1+json",
-}
-
-// IsManifest reports whether a registry keeps content of mediaType among its manifests, and not among its blobs.
-// oras-go decides in the same way.
-func IsManifest(mediaType string) bool { return slices.Contains(manifestTypes, mediaType) }
-
 // AcceptManifests returns the header of a request for any kind of manifest.
-func AcceptManifests() http.Header { return http.Header{"Accept": {strings.Join(manifestTypes, ", ")}} }
+func AcceptManifests() http.Header {
+	return http.Header{"Accept": {strings.Join(model.ManifestTypes(), ", ")}}
+}

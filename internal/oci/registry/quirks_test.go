@@ -20,6 +20,7 @@ import (
 	"oras.land/oras-go/v2/content"
 	"oras.land/oras-go/v2/errdef"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/testkit/registrytest"
 	"github.com/shoal-project/shoal/internal/testkit/tlstest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
@@ -106,14 +107,14 @@ func TestParseManifest(t *testing.T) {
 		raw, told, digest, reference string
 		want, refused                string
 	}{
-		"its own type comes first":    {raw: `{"mediaType":"` + dockerList + `"}`, told: oci, want: dockerList},
-		"a type with parameters":      {raw: image, told: strings.ToUpper(dockerManifest) + "; charset=utf-8", want: dockerManifest},
+		"its own type comes first":    {raw: `{"mediaType":"` + model.MediaTypeDockerList + `"}`, told: oci, want: model.MediaTypeDockerList},
+		"a type with parameters":      {raw: image, told: strings.ToUpper(model.MediaTypeDockerManifest) + "; charset=utf-8", want: model.MediaTypeDockerManifest},
 		"an index without any type":   {raw: index, want: ociIndex},
 		"an index as a manifest":      {raw: index, told: oci, want: ociIndex},
 		"a manifest as an index":      {raw: image, told: ociIndex, want: oci},
-		"a list without its own type": {raw: index, told: dockerList, want: dockerList},
+		"a list without its own type": {raw: index, told: model.MediaTypeDockerList, want: model.MediaTypeDockerList},
 		"a manifest as text":          {raw: image, told: "text/plain", want: oci},
-		"docker's config":             {raw: `{"config":{"mediaType":"application/vnd.docker.container.image.v1+json"}}`, want: dockerManifest},
+		"docker's config":             {raw: `{"config":{"mediaType":"application/vnd.docker.container.image.v1+json"}}`, want: model.MediaTypeDockerManifest},
 		"a digest of sha512":          {raw: image, digest: digest.SHA512.FromString(image).String(), want: oci},
 		"by digest, a wrong header":   {raw: image, digest: wrong, reference: digest.FromString(image).String(), want: oci},
 
@@ -146,7 +147,7 @@ func FuzzParseManifest(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if !IsManifest(m.MediaType) || verifyDigest(m.Digest, raw) != nil || strings.Contains(reference, ":") && reference != m.Digest.String() {
+		if !model.IsManifest(m.MediaType) || verifyDigest(m.Digest, raw) != nil || strings.Contains(reference, ":") && reference != m.Digest.String() {
 			t.Errorf("%q is accepted as %s, a %q", reference, m.Digest, m.MediaType)
 		}
 	})

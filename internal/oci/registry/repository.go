@@ -35,6 +35,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/stream"
 )
 
@@ -229,7 +230,7 @@ func (r *Repository) readAll(op string, body io.Reader, limit int64) ([]byte, er
 
 // Fetch implements content.Fetcher. The reader of a blob continues after a broken connection.
 func (r *Repository) Fetch(ctx context.Context, desc ocispec.Descriptor) (io.ReadCloser, error) {
-	if !IsManifest(desc.MediaType) {
+	if !model.IsManifest(desc.MediaType) {
 		return r.OpenRange(ctx, desc, 0, desc.Size)
 	}
 	raw, err := r.ReadManifest(ctx, desc)
@@ -241,7 +242,7 @@ func (r *Repository) Fetch(ctx context.Context, desc ocispec.Descriptor) (io.Rea
 
 // Push implements content.Pusher.
 func (r *Repository) Push(ctx context.Context, desc ocispec.Descriptor, content io.Reader) error {
-	if !IsManifest(desc.MediaType) {
+	if !model.IsManifest(desc.MediaType) {
 		return r.pushBlob(ctx, desc, content)
 	}
 	return r.Explain("write "+desc.Digest.String(), r.Repository.Push(ctx, desc, content))

@@ -7,12 +7,15 @@ import (
 
 	"github.com/opencontainers/go-digest"
 
+	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // recheckTime is how long a mirror may take to check a blob: enough for 100 GB on a slow disk.
 const recheckTime = 10 * time.Minute
+
+var _ model.MirrorRepository = (*Repository)(nil)
 
 // ReportWrongBytes tells a mirror that it sent wrong bytes of a blob. It returns when the mirror has checked its
 // copy. It does nothing if the registry is not a mirror.

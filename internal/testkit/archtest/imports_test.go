@@ -31,7 +31,8 @@ var rules = []rule{
 	{"charts/readme", nil, "it reads values.yaml and nothing else"},
 
 	{"internal/model", []string{"internal/model/...", "internal/oci/digests", "internal/stream"}, "the image format imports no client"},
-	{"internal/model/publish", []string{"internal/model", "internal/model/...", "internal/oci/...", "internal/disk", "internal/disk/...", "internal/concurrent", "internal/retry", "internal/stream", "internal/text/...", "internal/traffic/..."}, "what moves images calls sources by its own interface"},
+	{"internal/model/ordinary", []string{"internal/model", "internal/model/draft", "internal/disk/hugepage", "internal/oci/digests", "internal/stream"}, "the image format imports no client"},
+	{"internal/model/publish", []string{"internal/model", "internal/model/...", "internal/oci/...", "internal/disk", "internal/disk/...", "internal/concurrent", "internal/retry", "internal/source/modelhub/clientcache", "internal/stream", "internal/text/...", "internal/traffic/..."}, "what moves images calls sources by its own interface"},
 	{"internal/source/modelhub/clientcache", nil, "the layout of a client's cache is only names"},
 	{"internal/kube/nodeview", []string{"api/...", "tracker/client", "tracker/wire", "internal/..."}, "the controller serves it and commands read it, so it cannot be internal to either"},
 	{"internal/kube/...", []string{"api/...", "internal/..."}, "the controller and commands read objects in the same way"},

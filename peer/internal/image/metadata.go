@@ -11,7 +11,6 @@ import (
 
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/digests"
-	"github.com/shoal-project/shoal/internal/oci/registry"
 )
 
 // Metadata has the documents that describe a model image, byte for byte as in the registry. So a node that knows the
@@ -28,7 +27,7 @@ func (m *Metadata) document(mediaType string) *[]byte {
 	switch {
 	case model.IsIndex(mediaType):
 		return &m.Index
-	case registry.IsManifest(mediaType):
+	case model.IsManifest(mediaType):
 		return &m.Manifest
 	case mediaType == model.MediaTypeFileTable:
 		return &m.Table
