@@ -202,7 +202,7 @@ func TestRecorded(t *testing.T) {
 		Events []corev1.Event
 	}
 	data, err := os.ReadFile("testdata/recorded.json")
-	manual, manualErr := os.ReadFile("../../../docs/waiting-pods.md")
+	manual, manualErr := os.ReadFile("../../../../docs/waiting-pods.md")
 	if err := errors.Join(err, manualErr, json.Unmarshal(data, &recorded)); err != nil {
 		t.Fatal(err)
 	}
