@@ -18,8 +18,15 @@ theme:
   font: false # the site loads nothing from other hosts
   features: [navigation.sections, navigation.footer, navigation.tabs, content.code.copy, search.highlight]
   palette:
-  - {media: "(prefers-color-scheme: light)", scheme: default, primary: teal}
-  - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: teal}
+  - media: "(prefers-color-scheme: light)"
+    scheme: default
+    primary: teal
+    toggle: {icon: material/weather-night, name: Switch to dark mode}
+  - media: "(prefers-color-scheme: dark)"
+    scheme: slate
+    primary: teal
+    toggle: {icon: material/weather-sunny, name: Switch to light mode}
+extra_css: [assets/stylesheets/site.css] # from tools/site
 
 markdown_extensions:
 - tables

@@ -25,9 +25,10 @@ type row struct {
 	ratio float64
 }
 
-// Sizes in pixels, and the ends of the logarithmic axis.
+// Sizes in pixels, and the ends of the logarithmic axis. The plot is as wide as a column of text, so
+// that it is not scaled down.
 const (
-	left, width, top, rowHeight = 350, 450, 60, 22
+	left, width, top, rowHeight = 350, 260, 60, 22
 	lowest, highest             = 0.25, 16
 )
 

@@ -1,5 +1,6 @@
 """Adapts the pages of docs/ to the site. They are written for the repository's own view."""
 
+import html
 import json
 import posixpath
 import re
@@ -12,11 +13,12 @@ from mkdocs.utils import get_relative_url
 
 LINK = re.compile(r"\]\((?!\w+:|#)([^)\s]+)\)")
 DIAGRAM = re.compile(r"^```mermaid\n.*?^```$", re.MULTILINE | re.DOTALL)
-# On a narrow screen, a diagram scrolls instead of shrinking.
-FRAME = (
-    '<div style="overflow-x: auto" markdown>\n<div style="min-width: 34rem" markdown>\n'
-    "\n\\g<0>\n\n</div>\n</div>"
-)
+CHART = re.compile(r"^!\[.*\]\(\S+\.svg\)$", re.MULTILINE)
+FRAME = '<div class="picture" markdown>\n\n\\g<0>\n\n</div>'
+BLOCK = re.compile(r"^```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+# What follows a prompt, with the lines that continue it.
+COMMAND = re.compile(r"^\$ ((?:.*\\\n)*.*)$", re.MULTILINE)
+STYLE = "assets/stylesheets/site.css"
 MERMAID = "assets/javascripts/mermaid.min.js"
 # Pages for maintainers come last in a search.
 BOOSTS = {"adr": 0.2}
@@ -27,16 +29,27 @@ TAG = re.compile(r"<[^>]*>")
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
-    """Adds the library for diagrams, which the theme would load from another host."""
-    script = Path(config.config_file_path).parent / "bin/site-tools/mermaid.min.js"
-    files.append(File.generated(config, MERMAID, abs_src_path=str(script)))
+    """Adds the style sheet, and the library that the theme would load from another host."""
+    root = Path(config.config_file_path).parent
+    sources = {STYLE: "tools/site/site.css", MERMAID: "bin/site-tools/mermaid.min.js"}
+    for name, source in sources.items():
+        files.append(File.generated(config, name, abs_src_path=str(root / source)))
     return files
+
+
+def copy_only_commands(block: re.Match[str]) -> str:
+    """Lets the copy button of a block with prompts leave out the prompts and the output."""
+    commands = "\n".join(COMMAND.findall(block[1]))
+    if not commands:
+        return block[0]
+    value = html.escape(commands).replace("\n", "&#10;")
+    return f'<div data-copy="{value}" markdown>\n\n{block[0]}\n\n</div>'
 
 
 def on_page_markdown(
     markdown: str, page: Page, config: MkDocsConfig, files: Files
 ) -> str:
-    """Leads links that leave docs/ to the repository, prepares diagrams, and ranks the page."""
+    """Leads links that leave docs/ to the repository, prepares blocks, and ranks the page."""
     page.meta["search"] = {"boost": BOOSTS.get(page.file.src_uri.split("/")[0], 1)}
 
     def rewrite(link: re.Match[str]) -> str:
@@ -46,11 +59,17 @@ def on_page_markdown(
             return link[0]
         return f"]({config.repo_url}/blob/main/{target})"
 
-    markdown, diagrams = DIAGRAM.subn(FRAME, LINK.sub(rewrite, markdown))
+    markdown = BLOCK.sub(copy_only_commands, LINK.sub(rewrite, markdown))
+    markdown, diagrams = DIAGRAM.subn(FRAME, CHART.sub(FRAME, markdown))
     if diagrams:
         source = get_relative_url(MERMAID, page.url)
         markdown += f'\n\n<script src="{source}"></script>\n'
     return markdown
+
+
+def on_post_page(output: str, page: Page, config: MkDocsConfig) -> str:
+    """Keeps the link to the repository from asking GitHub for its stars."""
+    return output.replace(' data-md-component="source"', "")
 
 
 def on_post_build(config: MkDocsConfig) -> None:
