@@ -70,7 +70,7 @@ func (p *Peer) waitOf(w waitingVolume) wire.Wait {
 	return out
 }
 
-// NoteAnswer implements csi.AnswerRecorder.
+// NoteAnswer implements csi.Node.
 func (p *Peer) NoteAnswer(v csi.Volume, refused error) {
 	if p.refusals.Note(v, refused, p.now()) {
 		p.reportSoon()
@@ -97,8 +97,7 @@ func (p *Peer) podProblems() []wire.Problem {
 		nodereport.NotShown(lacking), nodereport.RunsUnsigned(p.unsignedMounts()))
 }
 
-// maxReportedParts saves the tracker's memory, and keeps a report below the 128 KiB that trackers of
-// earlier releases take, even if each has an error.
+// maxReportedParts saves the tracker's memory.
 const maxReportedParts = 64
 
 // limitSelected leaves out further models that only selectors want. Those that are there count as unused images.

@@ -25,12 +25,11 @@ func TestOnlyExplicitAnswersDelete(t *testing.T) {
 		body    string
 		deleted bool
 	}{
-		{"tracker of 4ace467, without the route", 404, "404 page not found\n", false},
+		{"no such route", 404, "404 page not found\n", false},
 		{"proxy", 404, `{"error":"not found"}`, false},
 		{"empty object", 200, `{}`, false},
 		{"no desired set", 204, ``, false},
-		{"tracker of c1191a0", 404, `{"error":"this cluster has no model \"v1\""}`, true},
-		{"tracker of today", 404, `{"error":"any words","reason":"NoModel"}`, true},
+		{"the tracker", 404, `{"error":"any words","reason":"NoModel"}`, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

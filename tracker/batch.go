@@ -7,39 +7,13 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// maxBatchAnnounce is the maximum size of a BatchAnnounce in bytes. A blob takes about 160.
+// maxBatchAnnounce is the maximum size of a delta.Batch in bytes. A blob takes about 160.
 const maxBatchAnnounce = wire.MaxBatch*256 + 32<<10
 
 // batch has complete blobs of a node.
 type batch struct {
 	holder *holder // nil if the blobs have changed since they were announced
 	blobs  []heldBlob
-}
-
-// announceBatch handles POST /v1/swarms.
-func (s *Server) announceBatch(w http.ResponseWriter, r *http.Request, who caller) error {
-	var msg wire.BatchAnnounce
-	if err := decode(w, r, maxBatchAnnounce, &msg); err != nil {
-		return err
-	}
-	if len(msg.Blobs) > wire.MaxBatch {
-		return refuse(http.StatusBadRequest, "%d blobs: send at most %d in one request", len(msg.Blobs), wire.MaxBatch)
-	}
-	peer, err := batchSender(msg, who)
-	if err != nil {
-		return err
-	}
-	blobs, err := parseBlobs(msg.Blobs)
-	if err != nil {
-		return err
-	}
-	replies := make([]*wire.AnnounceReply, len(blobs))
-	s.applyBatch(&batch{blobs: blobs}, peer, msg.Epoch, func(i int, reply wire.AnnounceReply, ok bool) {
-		if ok {
-			replies[i] = &reply
-		}
-	})
-	return writeJSON(w, http.StatusOK, wire.BatchReply{Replies: replies})
 }
 
 // patchBatch handles PATCH /v1/swarms.

@@ -22,7 +22,7 @@ func TestBatchAnnounce(t *testing.T) {
 			r.restart()
 		}
 		r.clock.advance(5 * time.Second)
-		replies, err := c.AnnounceBatch(wait.Context(t), batch)
+		replies, err := c.AnnounceAll(wait.Context(t), batch)
 		if err != nil || replies[0] == nil || replies[1] != nil || replies[2] == nil || replies[2].Interval() != 5*time.Second {
 			t.Fatalf("%+v, %v", replies, err)
 		}
@@ -33,13 +33,8 @@ func TestBatchAnnounce(t *testing.T) {
 			t.Errorf("peers: %+v", got)
 		}
 	}
-	for name, blobs := range map[string][]wire.CompleteBlob{
-		"wrong key": {{Key: "abc", Size: 1}},
-		"too many":  slices.Repeat(batch.Blobs[:1], wire.MaxBatch+1),
-	} {
-		batch.Blobs = blobs
-		if _, err := c.AnnounceBatch(wait.Context(t), batch); err == nil {
-			t.Errorf("%s: accepted", name)
-		}
+	batch.Blobs = []wire.CompleteBlob{{Key: "abc", Size: 1}}
+	if _, err := c.AnnounceAll(wait.Context(t), batch); err == nil {
+		t.Error("a wrong key is accepted")
 	}
 }

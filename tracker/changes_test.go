@@ -56,12 +56,8 @@ func loseAnswers(w http.ResponseWriter, req *http.Request, tracker http.Handler)
 	w.WriteHeader(http.StatusBadGateway)
 }
 
-// onlyWhole makes the tracker answer as those of earlier releases do.
-func onlyWhole(w http.ResponseWriter, req *http.Request, tracker http.Handler) {
-	if req.Method == http.MethodPatch {
-		w.WriteHeader(http.StatusMethodNotAllowed)
-		return
-	}
+// wholeAnswers makes the tracker answer polls with whole lists.
+func wholeAnswers(w http.ResponseWriter, req *http.Request, tracker http.Handler) {
 	req.URL.RawQuery = strings.Replace(req.URL.RawQuery, "base=", "unknown=", 1)
 	tracker.ServeHTTP(w, req)
 }
@@ -196,7 +192,7 @@ func TestChangesEqualWholeMessages(t *testing.T) {
 		got, errs := exchange(c)
 		var want result
 		whole.restart()
-		whole.during(func() { want, _ = exchange(whole.client()) }, onlyWhole)
+		whole.during(func() { want, _ = exchange(whole.client()) }, wholeAnswers)
 		diff := cmp.Diff(want, got, cmpopts.EquateEmpty(), cmpopts.IgnoreFields(wire.DesiredReply{}, "Epoch"))
 		if diff != "" || errs != [6]error{} {
 			t.Fatalf("round %d: %v\n%s", round, errs, diff)

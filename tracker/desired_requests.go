@@ -12,18 +12,6 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// putDesired handles PUT /v1/desired.
-func (s *Server) putDesired(w http.ResponseWriter, r *http.Request, who caller) error {
-	var msg wire.Desired
-	if err := decode(w, r, maxDesired, &msg); err != nil {
-		return err
-	}
-	if msg.Models == nil {
-		return refuse(http.StatusBadRequest, `desired set has no "models": send an empty list if nothing is desired`)
-	}
-	return s.replaceDesired(w, r, who.id.Cluster, delta.NewSet(msg))
-}
-
 // patchDesired handles PATCH /v1/desired.
 func (s *Server) patchDesired(w http.ResponseWriter, r *http.Request, who caller) error {
 	var msg delta.Desired

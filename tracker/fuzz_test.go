@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/tracker/internal/delta"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -69,9 +70,10 @@ func FuzzAnnounce(f *testing.F) {
 // FuzzDesired sends arbitrary desired sets and reports to the handler. An accepted set must be returned completely.
 func FuzzDesired(f *testing.F) {
 	for _, body := range []string{
-		`{"models":[{"name":"m","reference":"r/m:1","nodes":["a","b","a"],"priority":3,"tier":"Memory"}]}`,
-		`{"models":[{"name":"m","reference":"r/m:1"},{"name":"m","reference":"r/m:2"}]}`,
-		`{"node":"a","models":[{"name":"m","reference":"r/m:1","state":"Ready","bytes":-1}]}`,
+		`{"models":[{"add":[{"name":"m","reference":"r/m:1","list":"l","priority":3,"tier":"Memory"}]}],` +
+			`"lists":{"l":[{"add":["a","b","a"]}]}}`,
+		`{"models":[{"add":[{"name":"m","reference":"r/m:1"},{"name":"m","reference":"r/m:2"}]}]}`,
+		`{"rest":{"node":"a"},"models":[{"add":[{"name":"m","reference":"r/m:1","state":"Ready","bytes":-1}]}]}`,
 		`{"models":[]}`, `{"models":null}`, `{}`, `null`, ``, `[`,
 	} {
 		f.Add([]byte(body))
@@ -90,14 +92,21 @@ func FuzzDesired(f *testing.F) {
 		return w
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		ask(t, http.MethodPost, wire.ProgressPath, body)
+		ask(t, http.MethodPatch, wire.ProgressPath, body)
 		ask(t, http.MethodGet, wire.ProgressPath, nil)
-		if ask(t, http.MethodPut, wire.DesiredPath, body).Code != http.StatusNoContent {
+		if ask(t, http.MethodPatch, wire.DesiredPath, body).Code != http.StatusNoContent {
 			return
 		}
-		var sent wire.Desired
-		if err := json.Unmarshal(body, &sent); err != nil {
+		var changes delta.Desired
+		if err := json.Unmarshal(body, &changes); err != nil {
 			t.Fatalf("accepted a body that is not a desired set: %v", err)
+		}
+		if changes.Base != "" {
+			return // it builds on another input, as in FuzzChanges
+		}
+		sent, err := changes.Apply(delta.Set{})
+		if err != nil {
+			t.Fatalf("accepted changes that do not apply: %v", err)
 		}
 		var whole wire.DesiredReply
 		if err := json.Unmarshal(ask(t, http.MethodGet, wire.DesiredPath, nil).Body.Bytes(), &whole); err != nil {

@@ -63,8 +63,8 @@ func TestIdleNodes(t *testing.T) {
 	const blobs = 2500
 	r := newRegion(t, Config{})
 	a, b := newIdleNode(r, "a", blobs), newIdleNode(r, "b", blobs)
-	r.during(func() { a.announce() }, onlyWhole)
-	r.wantPlaces("with whole batches", blobs)
+	a.announce()
+	r.wantPlaces("after the first batch", blobs)
 	r.restart()
 	r.pass(time.Minute, a, b)
 	r.costs("an idle node", 300, func() { a.announce() })

@@ -45,8 +45,6 @@ func (r *report) findImage(reference string) wire.ImageProgress {
 	switch {
 	case i >= 0:
 		return r.Images[i]
-	case !r.FetchesImages:
-		return wire.ImageProgress{State: wire.ImageFailed, Message: "the peer is too old: upgrade it"}
 	case len(r.Images) >= wire.MaxImages:
 		message := fmt.Sprintf("a node fetches at most %d images ahead: name fewer", wire.MaxImages)
 		return wire.ImageProgress{State: wire.ImageFailed, Message: message}

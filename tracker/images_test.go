@@ -42,7 +42,7 @@ func TestWhoSeesImages(t *testing.T) {
 
 func TestCountImages(t *testing.T) {
 	with := func(y wire.ImageState) wire.Progress {
-		return wire.Progress{FetchesImages: true, Images: []wire.ImageProgress{
+		return wire.Progress{Images: []wire.ImageProgress{
 			{Reference: "x", State: wire.ImageStored}, {Reference: "y", State: y},
 		}}
 	}
@@ -55,9 +55,8 @@ func TestCountImages(t *testing.T) {
 		"silent":    {with(wire.ImagePulled), time.Minute, 0, 0},
 		"fetching":  {with(wire.ImageFetching), 0, 0, 0},
 		"failed":    {with(wire.ImageFailed), 0, 0, 1},
-		"not begun": {wire.Progress{FetchesImages: true}, 0, 0, 0},
-		"too many":  {wire.Progress{FetchesImages: true, Images: make([]wire.ImageProgress, wire.MaxImages)}, 0, 0, 1},
-		"old peer":  {wire.Progress{}, 0, 0, 1},
+		"not begun": {wire.Progress{}, 0, 0, 0},
+		"too many":  {wire.Progress{Images: make([]wire.ImageProgress, wire.MaxImages)}, 0, 0, 1},
 	} {
 		r := &report{Progress: c.progress, at: time.Now()}
 		got := summarize(setWithImages(t), []*report{r}, r.at.Add(c.age))[0].Images

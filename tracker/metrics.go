@@ -50,10 +50,10 @@ func newMetrics() *metrics {
 }
 
 func (m *metrics) register(r prometheus.Registerer) error {
-	for _, c := range append(m.aliases(),
+	for _, c := range []prometheus.Collector{
 		m.announces, m.refused, m.leases, m.ended, m.lostNodes, m.swarms, m.peers,
 		m.hashLookups, m.hashBytes, m.desiredModels, m.progressNodes,
-	) {
+	} {
 		if err := r.Register(c); err != nil {
 			return err
 		}

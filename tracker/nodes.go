@@ -151,7 +151,7 @@ func addCopies(all []wire.ModelUse, progress []*wire.ModelProgress) (sum wire.Re
 func addPods(all []wire.ModelUse, set *desiredSet, r *report, progress []*wire.ModelProgress, silent bool) []wire.NodeUse {
 	uses := make(map[int]wire.Use, len(r.Uses))
 	for k, m := range progress {
-		if m != nil && m.Pods > 0 { // a report without Uses has only the Pods of the present image
+		if m != nil && m.Pods > 0 { // peers of 0.6.0 report no Uses
 			uses[k] = wire.Use{Pods: m.Pods}
 		}
 	}

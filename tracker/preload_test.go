@@ -169,7 +169,7 @@ func TestPaused(t *testing.T) {
 	}
 }
 
-// An unfinished model is no model: nodes of earlier releases see nothing of it. Its nodes keep the finished one.
+// An unfinished model is not among the models. Its nodes keep the finished one.
 func TestUnfinishedModel(t *testing.T) {
 	r := newRegion(t, Config{})
 	nodes := rendezvous.Rank("r.example/m:1", []string{"n1", "n2", "n3"})

@@ -125,7 +125,7 @@ func (r *report) follow(previous *report) (changed bool) {
 	}
 	return previous == nil || previous.isSilent(r.at) || r.Throttled != previous.Throttled ||
 		!slices.Equal(r.Waits, previous.Waits) || !slices.Equal(r.Images, previous.Images) ||
-		r.FetchesImages != previous.FetchesImages || !slices.Equal(r.Mounts, previous.Mounts) ||
+		!slices.Equal(r.Mounts, previous.Mounts) ||
 		!slices.Equal(r.Models, previous.Models) || !slices.Equal(r.Unused, previous.Unused) || !slices.Equal(r.Problems, previous.Problems)
 }
 

@@ -12,26 +12,8 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// postProgress handles POST /v1/progress.
-func (s *Server) postProgress(w http.ResponseWriter, r *http.Request, who caller) error {
-	var msg wire.Progress
-	if err := decode(w, r, who.maxProgress(), &msg); err != nil {
-		return err
-	}
-	if err := cmp.Or(checkName("node", msg.Node), who.speakFor(msg.Node)); err != nil {
-		return err
-	}
-	if err := s.noteSender(r, &msg, who, false); err != nil {
-		return err
-	}
-	limitModelTexts(msg.Models, msg.Node)
-	return s.addReport(w, msg, who)
-}
-
-// noteSender checks and records which process has sent a report. Earlier releases do not say that, and one peer's
-// connections can come from several addresses of a gateway. So their address counts only if mayBeOther is set: a
-// request that builds on the previous one is from the same process.
-func (s *Server) noteSender(r *http.Request, msg *wire.Progress, who caller, mayBeOther bool) error {
+// noteSender checks and records which process has sent a report.
+func (s *Server) noteSender(r *http.Request, msg *wire.Progress, who caller) error {
 	if wire.IsMirror(msg.Node) {
 		msg.Sender = wire.Sender{}
 		return nil
@@ -41,11 +23,9 @@ func (s *Server) noteSender(r *http.Request, msg *wire.Progress, who caller, may
 		return err
 	}
 	told.Zone = sharedText(told.Zone, maxLabel)
-	id, now := nodeID{who.id.Cluster, msg.Node}, s.cfg.Now()
-	if told.Run != "" || mayBeOther {
-		s.senders.note(id, senderOf(*told, r.RemoteAddr, now), s.cfg.maxCallers())
-	} else {
-		s.senders.noteSame(id, now)
+	if told.Run != "" {
+		from := senderOf(*told, r.RemoteAddr, s.cfg.Now())
+		s.senders.note(nodeID{who.id.Cluster, msg.Node}, from, s.cfg.maxCallers())
 	}
 	return nil
 }
@@ -71,7 +51,7 @@ func (s *Server) patchProgress(w http.ResponseWriter, r *http.Request, who calle
 	if err != nil {
 		return err
 	}
-	if err := s.noteSender(r, &msg.Rest, who, msg.Base == ""); err != nil {
+	if err := s.noteSender(r, &msg.Rest, who); err != nil {
 		return err
 	}
 	next, err := applyProgress(old, msg)

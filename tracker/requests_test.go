@@ -102,16 +102,15 @@ func TestHostileRequests(t *testing.T) {
 		{"hashes of the wrong length", "PUT", hashes + "?size=1", "x", 400, "needs 32"},
 		{"hashes that are wrong", "PUT", hashes + "?size=1", strings.Repeat("x", 32), 400, "does not match"},
 		{"hashes too long", "PUT", hashes + "?size=1000000000000000", "x", 413, "too long"},
-		{"desired without models", "PUT", wire.DesiredPath, `{}`, 400, "empty list"},
-		{"desired with a nameless model", "PUT", wire.DesiredPath, `{"models":[{"reference":"r"}]}`, 400, "name"},
-		{"desired with a model twice", "PUT", wire.DesiredPath, `{"models":[{"name":"m","reference":"r"},{"name":"m","reference":"q"}]}`, 400, "twice"},
-		{"desired without reference", "PUT", wire.DesiredPath, `{"models":[{"name":"m"}]}`, 400, "no reference"},
-		{"desired with an empty node", "PUT", wire.DesiredPath, `{"models":[{"name":"m","reference":"r","nodes":[""]}]}`, 400, "node's name"},
+		{"desired with a nameless model", "PATCH", wire.DesiredPath, `{"models":[{"add":[{"reference":"r"}]}]}`, 400, "name"},
+		{"desired with a model twice", "PATCH", wire.DesiredPath, `{"models":[{"add":[{"name":"m","reference":"r"},{"name":"m","reference":"q"}]}]}`, 400, "twice"},
+		{"desired without reference", "PATCH", wire.DesiredPath, `{"models":[{"add":[{"name":"m"}]}]}`, 400, "no reference"},
+		{"desired with an empty node", "PATCH", wire.DesiredPath, `{"models":[{"add":[{"name":"m","reference":"r","list":"l"}]}],"lists":{"l":[{"add":[""]}]}}`, 400, "node's name"},
 		{"poll with a bad wait", "GET", wire.DesiredPath + "?wait=soon", "", 400, "duration"},
 		{"poll with a long node", "GET", wire.DesiredPath + "?node=" + long, "", 400, "at most 253"},
 		{"poll with a negative wait", "GET", wire.DesiredPath + "?wait=-5s", "", 204, ""},
-		{"progress without node", "POST", wire.ProgressPath, `{}`, 400, "node is missing"},
-		{"progress too long", "POST", wire.ProgressPath, `{"node":"` + strings.Repeat("a", maxProgress) + `"}`, 413, "longer than"},
+		{"progress without node", "PATCH", wire.ProgressPath, `{}`, 400, "node is missing"},
+		{"progress too long", "PATCH", wire.ProgressPath, `{"node":"` + strings.Repeat("a", maxProgress) + `"}`, 413, "longer than"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -152,7 +151,7 @@ func requestsAbout(content blob) map[string]request {
 		"announce node a": announce("a"),
 		"announce node b": announce("b"),
 		"announce a batch of node a": func(ctx context.Context, c *client.Client) error {
-			_, err := c.AnnounceBatch(ctx, wire.BatchAnnounce{Node: "a", Addr: "127.0.0.1:1"})
+			_, err := c.AnnounceAll(ctx, wire.BatchAnnounce{Node: "a", Addr: "127.0.0.1:1"})
 			return err
 		},
 		"announce the mirror":       announce("mirror"),

@@ -1,7 +1,6 @@
 package tracker
 
 import (
-	"cmp"
 	"maps"
 	"net"
 	"slices"
@@ -28,7 +27,7 @@ type senders struct {
 
 // sender is a process that reports, and when it has done so.
 type sender struct {
-	key         string // wire.Sender.Run, or the IP address of an earlier release
+	key         string // wire.Sender.Run
 	addr        string // for people
 	first, last time.Time
 }
@@ -36,7 +35,7 @@ type sender struct {
 // senderOf returns the sender of a request that has arrived from remoteAddr.
 func senderOf(told wire.Sender, remoteAddr string, now time.Time) sender {
 	host, _, _ := net.SplitHostPort(remoteAddr)
-	s := sender{key: cmp.Or(told.Run, host), addr: host, first: now, last: now}
+	s := sender{key: told.Run, addr: host, first: now, last: now}
 	if reach.IsRoutable(told.Addr) {
 		s.addr = told.Addr
 	}
@@ -60,15 +59,6 @@ func (s *senders) note(id nodeID, from sender, limit int) {
 		s.byNode = map[nodeID][]sender{}
 	}
 	s.byNode[id] = append(all[max(0, len(all)-maxSenders+1):], from)
-}
-
-// noteSame records a report of the process that has sent the previous one.
-func (s *senders) noteSame(id nodeID, now time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if all := s.byNode[id]; len(all) > 0 {
-		all[len(all)-1].last = now
-	}
 }
 
 func (s sender) isSilent(now time.Time) bool { return now.Sub(s.last) > silentAfter }

@@ -1,18 +1,13 @@
 package tracker
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/tracker/client"
-	"github.com/shoal-project/shoal/tracker/internal/delta"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -65,35 +60,6 @@ func TestDuplicateName(t *testing.T) {
 				t.Errorf("the tracker shows %q, and tells the node %v", got, reply.Problems)
 			}
 		})
-	}
-}
-
-// Earlier releases send no wire.Sender, and get no reply.
-func TestDuplicateNameOfEarlierRelease(t *testing.T) {
-	for name, twoMachines := range map[string]bool{"two machines": true, "a gateway with two addresses": false} {
-		r := newRegion(t, Config{})
-		var base string
-		for i := range 8 {
-			if twoMachines { // each has lost its base to the other
-				base = ""
-			}
-			step := delta.Step{Base: base, Version: fmt.Sprint(i)}
-			base = step.Version
-			body, err := json.Marshal(delta.Progress{Step: step, Rest: wire.Progress{Node: "n1"}})
-			if err != nil {
-				t.Fatal(err)
-			}
-			req := httptest.NewRequestWithContext(t.Context(), http.MethodPatch, wire.ProgressPath, bytes.NewReader(body))
-			req.RemoteAddr = fmt.Sprintf("10.0.0.%d:%d", 1+i%2, 40000+i)
-			answer := httptest.NewRecorder()
-			if r.server.Handler().ServeHTTP(answer, req); answer.Code != http.StatusNoContent {
-				t.Fatal(answer.Code, answer.Body)
-			}
-			r.clock.advance(5 * time.Second)
-		}
-		if got := r.shownProblems(); strings.Contains(got, "at 10.0.0.1 and at 10.0.0.2") != twoMachines {
-			t.Errorf("%s: %q", name, got)
-		}
 	}
 }
 

@@ -201,7 +201,6 @@ func (s *Server) Handler() http.Handler {
 	downloaders := []certs.Role{certs.Node, certs.Mirror}
 	mux := http.NewServeMux()
 	mux.Handle("POST "+wire.SwarmsPath+"/{key}/announce", s.handle(s.announce, downloaders...))
-	mux.Handle("POST "+wire.SwarmsPath, s.handle(s.announceBatch, downloaders...))
 	mux.Handle("PATCH "+wire.SwarmsPath, s.handle(s.patchBatch, downloaders...))
 	// Nodes may not list the swarms. A key contains the pieces root, and whoever knows it can join the swarm and read the
 	// blob. Nodes get it only from the manifest.
@@ -211,7 +210,6 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle("GET "+wire.DesiredPath, s.handle(s.getDesired, everyone...))
 	mux.Handle("GET "+wire.ModelPath, s.handle(s.getModel, everyone...))
 	mux.Handle("GET "+wire.SelectionPath, s.handle(s.getSelection, certs.Node))
-	mux.Handle("PUT "+wire.DesiredPath, s.handle(s.putDesired, certs.Controller))
 	mux.Handle("PATCH "+wire.DesiredPath, s.handle(s.patchDesired, certs.Controller))
 	// Nodes may not read the progress. In a large cluster, the reply is megabytes long, and a node could request it on
 	// all of its connections at the same time.
@@ -220,7 +218,6 @@ func (s *Server) Handler() http.Handler {
 	mux.Handle("GET "+wire.HoldersPath, s.handle(s.getHolders, certs.Controller, certs.Client))
 	mux.Handle("GET "+wire.DraftsPath+"/{id}", s.handle(s.getDraftHolders, certs.Controller))
 	mux.Handle("GET "+wire.NodesPath, s.handle(s.getNodes, certs.Controller, certs.Client))
-	mux.Handle("POST "+wire.ProgressPath, s.handle(s.postProgress, downloaders...))
 	mux.Handle("PATCH "+wire.ProgressPath, s.handle(s.patchProgress, downloaders...))
 	return mux
 }

@@ -158,7 +158,7 @@ func (c *clusterStatus) update(set *desiredSet, reports []*report, refused wire.
 	}
 	models := map[string]*item[wire.ModelStatus]{}
 	for _, m := range summarize(set, reports, now) {
-		if c.region.NoMirror { // for controllers of earlier releases, which do not read the RegionStatus
+		if c.region.NoMirror { // the reports of lost mirrors must not leave a model readable
 			m.MirrorState, m.MirrorError = stateFailed, noMirrorError
 		}
 		previous := c.models[m.Name]

@@ -21,7 +21,8 @@ func isInMemory(m *wire.ModelProgress) bool {
 	return m.State == stateReady && m.InMemoryBytes >= 0 && float64(m.InMemoryBytes) >= inMemoryShare*float64(fileBytes(m))
 }
 
-// fileBytes returns how much memory all of a model takes. Peers of release 0.1.0 report only the size of the layers.
+// fileBytes returns how much memory all of a model takes. Until a peer has measured
+// that, the size of the layers stands for it.
 func fileBytes(m *wire.ModelProgress) int64 { return cmp.Or(m.FileBytes, m.Total) }
 
 // hasFailed reports whether a node does not get a model: its last attempt has failed, or it makes no progress.

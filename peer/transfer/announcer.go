@@ -95,7 +95,7 @@ func (a *announcer) announceToTracker(ctx context.Context, r swarm.Report) (swar
 	}
 	interval := reply.Interval()
 	a.idleInterval = 0
-	if r.Complete && interval > 0 && a.batcher.isUsable() {
+	if r.Complete && interval > 0 {
 		a.idleInterval, interval = interval, a.batcher.untilNext(interval)
 	}
 	return swarm.Reply{Leases: reply.Leases, Retry: reply.Retry(), Interval: interval, Peers: reply.Peers}, nil
@@ -105,7 +105,7 @@ func (a *announcer) announceToTracker(ctx context.Context, r swarm.Report) (swar
 func (a *announcer) send(ctx context.Context, r swarm.Report) (reply wire.AnnounceReply, err error) {
 	isIdle := r.Complete && !r.Left && len(r.Open) == 0
 	a.batcher.setListed(a.blob, isIdle)
-	if a.idleInterval > 0 && isIdle && a.batcher.isUsable() {
+	if a.idleInterval > 0 && isIdle {
 		batched, err := a.batcher.announce(ctx, a.blob, a.idleInterval)
 		if err != nil {
 			return reply, err

@@ -10,10 +10,6 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// batchRetry is how long a node announces each blob separately after the tracker has refused a batch. It may be of an
-// earlier release.
-const batchRetry = 10 * time.Minute
-
 // batchTimeout is long, because no download waits for a batch. A restarted tracker is busy, and a
 // batch that is given up costs it another connection and the whole list. The batch may also have
 // to wait for a report. The client has a shorter timeout for each request.
@@ -27,9 +23,8 @@ type batcher struct {
 	phase   time.Time     // batches are due at multiples of the interval after it. It is random, so that nodes differ
 	sending chan struct{} // a lock for which a session can stop waiting
 
-	mu        sync.Mutex
-	blobs     []*batchedBlob
-	refusedAt time.Time
+	mu    sync.Mutex
+	blobs []*batchedBlob
 }
 
 // batchedBlob is the blob of one session.
@@ -47,13 +42,6 @@ type batchedBlob struct {
 func newBatcher(cfg Config, contact *trackerContact) *batcher {
 	phase := time.Now().Add(-rand.N(time.Hour))
 	return &batcher{cfg: cfg, contact: contact, phase: phase, sending: make(chan struct{}, 1)}
-}
-
-// isUsable reports whether the tracker takes batches, as far as the node knows.
-func (b *batcher) isUsable() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.refusedAt.IsZero() || time.Since(b.refusedAt) > batchRetry
 }
 
 // untilNext returns the time until the next batch, which is at most the interval.
@@ -106,9 +94,6 @@ func (b *batcher) send(ctx context.Context) {
 	})
 	now := time.Now()
 	if isRefusal(err) {
-		b.mu.Lock()
-		b.refusedAt = now
-		b.mu.Unlock()
 		err = nil
 	}
 	for i, blob := range blobs {

@@ -22,13 +22,13 @@ import (
 // TestBatches announces three complete blobs twice. The tracker gives each a peer that is named after the blob.
 func TestBatches(t *testing.T) {
 	for name, c := range map[string]struct {
-		isOld   bool
+		isFull  bool
 		refuses int64 // the size of a blob that is refused in a batch
 		singles int32
 	}{
-		"all in a batch":             {singles: 3},
-		"one is refused":             {refuses: 2, singles: 4},
-		"tracker of another release": {isOld: true, singles: 6},
+		"all in a batch":       {singles: 3},
+		"one is refused":       {refuses: 2, singles: 4},
+		"the batch is refused": {isFull: true, singles: 6},
 	} {
 		t.Run(name, func(t *testing.T) {
 			const interval = 5 * time.Second
@@ -36,24 +36,34 @@ func TestBatches(t *testing.T) {
 				return &wire.AnnounceReply{IntervalMS: interval.Milliseconds(), Peers: []wire.Peer{{Node: key}}}
 			}
 			var singles atomic.Int32
+			var mu sync.Mutex
+			var listed []wire.CompleteBlob // the sessions only append
 			tracker := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if key, single := strings.CutSuffix(strings.TrimPrefix(r.URL.Path, wire.SwarmsPath+"/"), "/announce"); single {
 					singles.Add(1)
 					_ = json.NewEncoder(w).Encode(replyFor(key))
 					return
 				}
-				var batch wire.BatchAnnounce
-				if c.isOld || r.Method != http.MethodPost || json.NewDecoder(r.Body).Decode(&batch) != nil {
-					http.Error(w, "Method Not Allowed", http.StatusMethodNotAllowed)
+				var batch struct {
+					Blobs []struct{ Add []wire.CompleteBlob }
+				}
+				if c.isFull || json.NewDecoder(r.Body).Decode(&batch) != nil {
+					http.Error(w, "too many blobs", http.StatusServiceUnavailable)
 					return
 				}
-				replies := make([]*wire.AnnounceReply, len(batch.Blobs))
-				for i, blob := range batch.Blobs {
-					if blob.Size != c.refuses {
-						replies[i] = replyFor(blob.Key)
+				mu.Lock()
+				defer mu.Unlock()
+				for _, edit := range batch.Blobs {
+					listed = append(listed, edit.Add...)
+				}
+				others := map[int]*wire.AnnounceReply{}
+				for i, blob := range listed {
+					others[i] = replyFor(blob.Key)
+					if blob.Size == c.refuses {
+						others[i] = nil
 					}
 				}
-				_ = json.NewEncoder(w).Encode(wire.BatchReply{Replies: replies})
+				_ = json.NewEncoder(w).Encode(map[string]any{"usual": wire.AnnounceReply{Epoch: "e"}, "others": others})
 			}))
 			defer tracker.Close()
 			to, err := client.New(client.Config{URL: tracker.URL})

@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"maps"
 	"net/http"
 	"slices"
@@ -13,9 +12,6 @@ import (
 	"github.com/shoal-project/shoal/tracker/internal/delta"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
-
-// errOnlyWhole means that the tracker is of a release that takes no changes.
-var errOnlyWhole = errors.New("the tracker takes only whole messages")
 
 // sentMessages are the messages of which only changes are sent.
 type sentMessages struct {
@@ -40,22 +36,17 @@ type sender[T any] struct {
 	turn    chan struct{} // a lock that is held during requests, because each builds on the one before
 	base    T
 	version string
-	// onlyWhole is the epoch of a tracker that takes no changes.
-	onlyWhole string
 }
 
 // send calls patch with what the tracker has, and again with the zero value if the tracker has lost
 // that. patch calls step for each of its requests, and returns what the tracker has afterwards.
-func (s *sender[T]) send(ctx context.Context, epoch string, patch func(T, stepper) (T, error)) error {
+func (s *sender[T]) send(ctx context.Context, patch func(T, stepper) (T, error)) error {
 	select {
 	case s.turn <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	defer func() { <-s.turn }()
-	if epoch != "" && epoch == s.onlyWhole {
-		return errOnlyWhole
-	}
 	version := s.version
 	step := func(more bool) delta.Step {
 		next := delta.Step{Base: version, Version: rand.Text(), More: more}
@@ -68,11 +59,7 @@ func (s *sender[T]) send(ctx context.Context, epoch string, patch func(T, steppe
 		version = ""
 		next, err = patch(empty, step)
 	}
-	switch {
-	case IsNotFound(err) || hasStatus(err, http.StatusMethodNotAllowed):
-		s.onlyWhole = epoch
-		return errOnlyWhole
-	case err == nil || IsOverLimit(err):
+	if err == nil || IsOverLimit(err) {
 		s.base, s.version = next, version
 	}
 	return err

@@ -86,11 +86,7 @@ func IsOverLimit(err error) bool {
 // it is false for the 404 of a proxy, or of a tracker that lacks the route.
 func IsNoModel(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	if !ok || e.Status != http.StatusNotFound {
-		return false
-	}
-	// The tracker of release 0.1.0 gives no reason, and always this sentence.
-	return e.Reason == wire.ReasonNoModel || e.Reason == "" && strings.HasPrefix(e.Message, `this cluster has no model "`)
+	return ok && e.Status == http.StatusNotFound && e.Reason == wire.ReasonNoModel
 }
 
 // errOtherAnswer means that an answer is JSON, but lacks what every tracker sends. It must not count as an empty one.
@@ -201,17 +197,11 @@ func hashesPath(key wire.Key, size int64) string {
 // SetDesired replaces the desired set of the caller's cluster. If d contains no models, the new set is empty. Only a
 // controller may call it. Only the changes since the last call are sent. See also IsOverLimit.
 func (c *Client) SetDesired(ctx context.Context, d wire.Desired) error {
-	if d.Models == nil {
-		d.Models = []wire.DesiredModel{} // the tracker refuses null as a mistake
-	}
-	err := c.sent.desired.send(ctx, c.Epoch(), func(base delta.Sent, step stepper) (delta.Sent, error) {
+	err := c.sent.desired.send(ctx, func(base delta.Sent, step stepper) (delta.Sent, error) {
 		msg, next := delta.NewSet(d).Diff(base)
 		msg.Step = step(false)
 		return next, c.callJSON(ctx, http.MethodPatch, wire.DesiredPath, msg, nil, 0)
 	})
-	if errors.Is(err, errOnlyWhole) {
-		err = c.callJSON(ctx, http.MethodPut, wire.DesiredPath, d, nil, 0)
-	}
 	if err != nil {
 		return fmt.Errorf("write the desired set: %w", err)
 	}

@@ -22,30 +22,17 @@ func (c *Client) Report(ctx context.Context, p wire.Progress) error {
 	return err
 }
 
-// ReportNode is Report with the tracker's answer. That is the zero value if p has no Sender, or if the tracker is of an
-// earlier release.
+// ReportNode is Report with the tracker's answer. That is the zero value if p has no Sender.
 func (c *Client) ReportNode(ctx context.Context, p wire.Progress) (reply wire.ProgressReply, err error) {
 	p.Models, p.Unused = slices.Clone(p.Models), slices.Sorted(slices.Values(p.Unused))
 	p.Uses = slices.Clone(p.Uses)
-	err = c.sent.report.send(ctx, c.Epoch(), func(base wire.Progress, step stepper) (wire.Progress, error) {
+	err = c.sent.report.send(ctx, func(base wire.Progress, step stepper) (wire.Progress, error) {
 		return p, c.reportChanges(ctx, base, p, step, &reply)
 	})
-	if errors.Is(err, errOnlyWhole) {
-		p.Uses = nil // such a tracker does not read them, and takes only short reports
-		err = c.sendReport(ctx, http.MethodPost, p, &reply)
-	}
 	if err != nil {
 		return wire.ProgressReply{}, fmt.Errorf("report progress: %w", err)
 	}
 	return reply, nil
-}
-
-func (c *Client) sendReport(ctx context.Context, method string, msg any, reply *wire.ProgressReply) error {
-	err := c.callJSON(ctx, method, wire.ProgressPath, msg, reply, 0)
-	if errors.Is(err, errNoContent) {
-		return nil
-	}
-	return err
 }
 
 func (c *Client) reportChanges(ctx context.Context, base, p wire.Progress, step stepper, reply *wire.ProgressReply) error {
@@ -62,7 +49,10 @@ func (c *Client) reportChanges(ctx context.Context, base, p wire.Progress, step 
 		msg.Unused, unused = unused.Cut(unusedPerRequest)
 		msg.Uses, uses = uses.Cut(usesPerRequest)
 		msg.Step = step(len(models)+len(unused)+len(uses) > 0)
-		err := c.sendReport(ctx, http.MethodPatch, msg, reply)
+		err := c.callJSON(ctx, http.MethodPatch, wire.ProgressPath, msg, reply, 0)
+		if errors.Is(err, errNoContent) {
+			err = nil
+		}
 		if err != nil || !msg.More {
 			return err
 		}

@@ -30,7 +30,7 @@ func (z *zone) extendRun(n *node, p int, holder *node) int {
 	fits := func(q int) bool { return !t.canImport(n, q) && (t.holders[q] > 0 || t.mirrorLeases[q] == 0) }
 	if holder != nil {
 		if holder.run == 0 {
-			return 0 // it is of an earlier release, and sends single pieces
+			return 0 // it has not said that it sends runs
 		}
 		asked, nodes, fits = n.importRun, z.nodes-z.complete, holder.have.has
 	}

@@ -1,11 +1,10 @@
 package wire
 
-// MaxBatch is the maximum number of blobs in a BatchAnnounce.
+// MaxBatch is the maximum number of blobs that one request adds to a BatchAnnounce.
 const MaxBatch = 1024
 
-// BatchAnnounce stands for one Announce with Complete for each of its blobs. It is the body of POST SwarmsPath. A node with
-// 50 models is in hundreds of swarms, and would otherwise send a hundred requests a second while it is idle. Trackers of
-// earlier releases answer with status 405.
+// BatchAnnounce stands for one Announce with Complete for each of its blobs. A node with 50 models
+// is in hundreds of swarms, and would otherwise send a hundred requests a second while it is idle.
 type BatchAnnounce struct {
 	// These fields are as in Announce.
 	Node  string `json:"node"`
@@ -23,10 +22,4 @@ type CompleteBlob struct {
 	Key string `json:"key"`
 	// Size is in bytes.
 	Size int64 `json:"size"`
-}
-
-// BatchReply answers a BatchAnnounce.
-type BatchReply struct {
-	// Replies has an entry for each blob. It is nil if the tracker refuses that blob. An Announce gets the reason.
-	Replies []*AnnounceReply `json:"replies"`
 }

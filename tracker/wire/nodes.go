@@ -11,7 +11,7 @@ type NodesReply struct {
 	NoDesired bool `json:"noDesired,omitempty"`
 	// ReuseMS is for how many milliseconds callers should reuse this reply. It grows with the size of the cluster.
 	ReuseMS int64 `json:"reuseMS"`
-	// RegionNodes is how many nodes and mirrors of all clusters report. Earlier releases send none.
+	// RegionNodes is how many nodes and mirrors of all clusters report.
 	RegionNodes int `json:"regionNodes,omitempty"`
 	// Models are the models of the desired set, and Nodes and Mirrors those that report. All are sorted by name.
 	Models  []ModelUse  `json:"models,omitempty"`

@@ -2,7 +2,7 @@ package wire
 
 import "time"
 
-// Sender is the process that has sent a node's Progress. Mirrors and earlier releases send none.
+// Sender is the process that has sent a node's Progress. Mirrors send none.
 type Sender struct {
 	// Run is random, and new at each start of the peer.
 	Run string `json:"run"`
@@ -21,7 +21,7 @@ type Use struct {
 	Ended int64 `json:"ended,omitempty"`
 }
 
-// ProgressReply answers a Progress that has a Sender. Trackers of earlier releases send none.
+// ProgressReply answers a Progress that has a Sender.
 type ProgressReply struct {
 	// Now is the time of the tracker's clock.
 	Now time.Time `json:"now,omitzero"`

@@ -33,7 +33,7 @@ type Announce struct {
 	Want        int `json:"want,omitempty"`
 	WantImports int `json:"wantImports,omitempty"`
 	// Run and ImportRun are how many consecutive pieces a lease of each kind may have, at most MaxRun. A node that sets
-	// Run also sends runs to other zones. Nodes of release 0.1.0 set neither, and get single pieces.
+	// Run also sends runs to other zones. With 0, a node gets single pieces.
 	Run       int `json:"run,omitempty"`
 	ImportRun int `json:"importRun,omitempty"`
 	// Left means that the node leaves the swarm. The tracker ends its leases at once.

@@ -15,7 +15,7 @@
 //
 // Package tracker/client sends and gets only the changes of long messages: see tracker/internal/delta.
 //
-// The JSON names are permanent. During an upgrade, components of two versions talk to each other.
+// During an upgrade, components of this release and of the last one talk to each other.
 package wire
 
 import (
@@ -30,11 +30,11 @@ import (
 
 // Paths of the tracker's HTTP API. {key} is a Key in its text form.
 const (
-	SwarmsPath   = "/v1/swarms"   // GET, POST, PATCH; POST {key}/announce below it
+	SwarmsPath   = "/v1/swarms"   // GET, PATCH; POST {key}/announce below it
 	HashesPath   = "/v1/hashes"   // GET and PUT {key}?size=BYTES
-	DesiredPath  = "/v1/desired"  // GET ?node=&revision=&wait=&epoch=&base=, PUT, PATCH
+	DesiredPath  = "/v1/desired"  // GET ?node=&revision=&wait=&epoch=&base=, PATCH
 	ModelPath    = "/v1/model"    // GET ?name=
-	ProgressPath = "/v1/progress" // GET, POST, PATCH
+	ProgressPath = "/v1/progress" // GET, PATCH
 	StatusPath   = "/v1/status"   // GET ?after=&wait=&epoch=
 	HoldersPath  = "/v1/holders"  // GET ?name=
 	NodesPath    = "/v1/nodes"    // GET

@@ -150,7 +150,7 @@ func (n Node) CompleteText() string { return countText(n.Complete, n.Silent) }
 
 // StoredText returns how much of the disk Shoal takes, or "?".
 func (n Node) StoredText() string {
-	if n.Disk.Stored == 0 && n.Complete > 0 { // a peer of an earlier release does not say it
+	if n.Disk.Stored == 0 && n.Complete > 0 { // a peer of 0.6.0 does not say it
 		return "?"
 	}
 	return n.diskText(n.Disk.Stored)

@@ -8,8 +8,7 @@ import (
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
-// Step is part of each PATCH request. A tracker that lacks Base answers with status 409, and one
-// that takes only whole messages with 404 or 405.
+// Step is part of each PATCH request. A tracker that lacks Base answers with status 409.
 type Step struct {
 	// Base is the Version of the previous request, or "" if all lists begin empty.
 	Base string `json:"base,omitempty"`
