@@ -194,7 +194,7 @@ func newManager(cfg Config) (ctrl.Manager, error) {
 		pullNamespace = cfg.Member.Namespace
 	}
 	maps.Copy(cached, member.CacheObjects(pullNamespace))
-	return ctrl.NewManager(cfg.REST, ctrl.Options{
+	return newResolvingManager(cfg.REST, ctrl.Options{
 		Scheme:  scheme,
 		Cache:   cache.Options{ByObject: cached},
 		Metrics: server.Options{BindAddress: "0"}, // the caller serves them

@@ -64,7 +64,6 @@ func (c *modelCollector) collectModel(ch chan<- prometheus.Metric, d *v1alpha1.M
 		labels = append([]string{d.Namespace + "." + d.Name}, labels...)
 		ch <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, float64(value), labels...)
 	}
-	d.Spec.ResolveAliases()
 	now := diagnosis.Describe(d)
 	for _, state := range diagnosis.States() {
 		if state == now.State {

@@ -25,7 +25,7 @@ import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 //
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
-// +kubebuilder:resource:shortName=mdist;md
+// +kubebuilder:resource:shortName=mdist
 // +kubebuilder:metadata:labels="app.kubernetes.io/part-of=shoal"
 // +kubebuilder:printcolumn:name="Model",type=string,JSONPath=`.spec.modelName`
 // +kubebuilder:printcolumn:name="Version",type=string,JSONPath=`.spec.modelVersion`
@@ -35,7 +35,6 @@ import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 // +kubebuilder:printcolumn:name="Clusters",type=string,JSONPath=`.status.summary.clusters`
 // +kubebuilder:printcolumn:name="Preloaded",type=string,JSONPath=`.status.summary.preloaded`
 // +kubebuilder:printcolumn:name="In Memory",type=string,JSONPath=`.status.summary.inMemory`
-// +kubebuilder:printcolumn:name="Warm",type=string,JSONPath=`.status.summary.warm`,priority=1
 // +kubebuilder:printcolumn:name="Age",type=date,JSONPath=`.metadata.creationTimestamp`
 // +kubebuilder:validation:XValidation:rule=`self.metadata.name.size() <= 63`,message="metadata.name becomes the name of the PVC and a label: use at most 63 characters"
 type ModelDistribution struct {

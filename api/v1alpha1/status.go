@@ -360,9 +360,4 @@ type Summary struct {
 	// Nodes that have the complete model in memory, of the same nodes, for example 11/12.
 	// +optional
 	InMemory string `json:"inMemory,omitempty"`
-	// An earlier name of preloaded.
-	//
-	// Deprecated: use preloaded.
-	// +optional
-	Warm string `json:"warm,omitempty"`
 }

@@ -58,13 +58,13 @@ func (h *reconciler) desiredReplica(md *v1alpha1.ModelDistribution, o observed, 
 		ObjectMeta: metav1.ObjectMeta{Name: replicaName(md)},
 		Spec: shoalv1alpha1.ModelReplicaSpec{
 			ModelName: md.Spec.ModelName, ModelVersion: md.Spec.ModelVersion, Reference: l.PinnedReference(o.packed), Bytes: md.Status.Bytes,
-			Volume: cmp.Or(t.Volume, v1alpha1.VolumeCSI), ClaimName: md.Name, PreloadConfig: withoutAliases(t.PreloadConfig), Paused: md.Spec.Paused,
+			Volume: cmp.Or(t.Volume, v1alpha1.VolumeCSI), ClaimName: md.Name, PreloadConfig: t.PreloadConfig.DeepCopy(), Paused: md.Spec.Paused,
 			Namespaces:      []v1alpha1.NamespaceName{v1alpha1.NamespaceName(md.Namespace)},
 			HuggingFaceName: t.HuggingFaceName, ModelScopeName: t.ModelScopeName, CompileCache: md.Spec.CompileCache,
 			EarlierImages: earlierDigests(md),
 		},
 	}
-	if t.HuggingFaceName != "" || t.ModelScopeName != "" { // members of 0.2.0 refuse these fields, so only caches get them
+	if t.HuggingFaceName != "" || t.ModelScopeName != "" { // only caches need them
 		r.Spec.Commit, r.Spec.Revision = hubRevisions(md)
 	}
 	if d := o.draft; o.packed == "" && d.reference != "" {

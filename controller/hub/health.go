@@ -26,7 +26,7 @@ func (w conditionWriter) problemsOfClusters(kind string, counts func(reason stri
 	return reason, messages
 }
 
-// setHealthy sets whether any cluster has a problem. Members of earlier releases report none.
+// setHealthy sets whether any cluster has a problem.
 func (w conditionWriter) setHealthy() {
 	kind := v1alpha1.ConditionHealthy
 	reason, problems := w.problemsOfClusters(shoalv1alpha1.ConditionHealthy, conditions.NeedsAction)

@@ -38,11 +38,10 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 		return ctrl.Result{}, ignoreConflict(err)
 	}
 	h.annotateRecord(ctx, &md)
-	deprecated := md.Spec.ResolveAliases()
 	registries.SetDefaultRegistry(&md)
 	before := md.Status.DeepCopy()
 	if md.Generation != before.ObservedGeneration && md.DeletionTimestamp.IsZero() {
-		if len(deprecated) > 0 {
+		if deprecated := md.Spec.DeprecatedFields(); len(deprecated) > 0 {
 			h.warn(&md, "DeprecatedField", "Reconcile", strings.Join(deprecated, "; "))
 		}
 		h.packer.Registries.ConfirmSecrets(ctx, md.Namespace, registries.Locations(&md.Spec))
@@ -63,7 +62,6 @@ func (h *reconciler) Reconcile(ctx context.Context, req ctrl.Request) (ctrl.Resu
 		return ctrl.Result{}, err
 	}
 	updateStatus(&md, o, &md.Status)
-	setWarm(&md.Status.Summary)
 	if needsWrite(*before, md.Status) {
 		if err := h.client.Status().Update(ctx, &md); err != nil {
 			return ctrl.Result{}, ignoreConflict(err)

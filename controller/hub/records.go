@@ -30,7 +30,6 @@ func (h *reconciler) withStore(
 // that forbids the change does not stop the model.
 func (h *reconciler) annotateRecord(ctx context.Context, md *v1alpha1.ModelDistribution) {
 	resolved := md.DeepCopy()
-	resolved.Spec.ResolveAliases()
 	registries.SetDefaultRegistry(resolved)
 	r := h.recordOf(resolved)
 	if r == nil || registries.IsUpload(md) || !md.DeletionTimestamp.IsZero() {

@@ -37,7 +37,6 @@ func imageKeys(o client.Object) (keys []string) {
 		return nil
 	}
 	md := v1alpha1.ModelDistribution{ObjectMeta: cached.ObjectMeta, Spec: *cached.Spec.DeepCopy()}
-	md.Spec.ResolveAliases()
 	registries.SetDefaultRegistry(&md)
 	for _, l := range registries.Locations(&md.Spec) {
 		keys = append(keys, l.ImageKey())

@@ -28,7 +28,6 @@ func NewUploadServer(cache client.Reader) http.Handler {
 			http.Error(w, "the hub cannot read ModelDistributions: try again", http.StatusServiceUnavailable)
 			return
 		}
-		md.Spec.ResolveAliases()
 		grant, ok := grantOf(&md, strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
 		if !ok {
 			http.Error(w, "no ModelDistribution waits for an upload with this password", http.StatusForbidden)

@@ -120,8 +120,6 @@ func (m *reconciler) listObjects(ctx context.Context) (*clusterObjects, error) {
 	byName := map[string]volumes{}
 	for i := range o.replicas {
 		r := &o.replicas[i]
-		r.Spec.PreloadConfig = r.Spec.PreloadConfig.DeepCopy()
-		r.Spec.PreloadConfig.ResolveAliases()
 		o.volumes[r.UID], o.fluid[r.UID] = newVolumes(), newFluidObjects()
 		byName[r.Name] = o.volumes[r.UID]
 	}

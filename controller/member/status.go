@@ -74,7 +74,6 @@ func (s *replicaState) updateStatus() {
 		r.Status.Nodes = nodesStatus(&m)
 		r.Status.Nodes.WithImages, _ = s.countImages(&m)
 		r.Status.InMemory, r.Status.Downloading = "", m.Fetching > 0
-		setWarm(r)
 		if m.Wanted > 0 {
 			r.Status.InMemory = fmt.Sprintf("%d/%d", m.InMemory, m.Wanted)
 		}

@@ -64,7 +64,6 @@ func Of(md *v1alpha1.ModelDistribution) *Record {
 		return nil
 	}
 	spec := md.Spec.DeepCopy()
-	spec.ResolveAliases()
 	sources.SetSecretName(&spec.ModelSource, "")
 	r := &Record{
 		ModelName: spec.ModelName, ModelVersion: spec.ModelVersion, Source: spec.ModelSource, Image: image,

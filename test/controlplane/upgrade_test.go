@@ -16,7 +16,7 @@ import (
 // firstRelease has files of release 0.0.1, unchanged: its CRDs, and the accounts of its hub.
 const firstRelease = "testdata/4ace467"
 
-// adopt are the flags with which docs/upgrade.md lets Helm take over what kubectl has created.
+// adopt are the flags with which CHANGELOG.md lets Helm take over what kubectl has created.
 var adopt = []string{"--take-ownership", "--force-conflicts"}
 
 // firstObjects use every field that has another name today.
@@ -69,7 +69,7 @@ func TestObjectsOfFirstRelease(t *testing.T) {
 	s.server.pushSecret(t, "push-secret", pushUser, pushPass)
 	objects := fmt.Sprintf(firstObjects, web.URL, hangzhou, digest)
 	s.server.applyText(t, objects)
-	s.server.kubectl(t, "patch", "md", "gone", "--subresource=status", "--type=merge", "-p", fmt.Sprintf(`{"status": {
+	s.server.kubectl(t, "patch", "modeldistribution", "gone", "--subresource=status", "--type=merge", "-p", fmt.Sprintf(`{"status": {
 "phase": "Preloading", "digest": %q, "summary": {"warm": "0/1"}, "clusters": [{"name": "hub", "replica": "default.gone"}]}}`, digest))
 
 	if out, err := helm(t, s.server.kubeconfig, append([]string{"install", "shoal", chart, "--namespace", shoalNS}, adopt...)...); err != nil {
@@ -81,7 +81,7 @@ func TestObjectsOfFirstRelease(t *testing.T) {
 		}
 		return ""
 	})
-	if got := s.server.kubectl(t, "get", "md/gone", "-o", "jsonpath={.status.phase} {.status.summary.warm}"); got != "Preloading 0/1" {
+	if got := s.server.kubectl(t, "get", "modeldistribution/gone", "-o", "jsonpath={.status.phase}"); got != "Preloading" {
 		t.Errorf("the stored status is %q", got)
 	}
 	s.server.applyText(t, objects) // the files of that release can still be applied
@@ -90,13 +90,13 @@ func TestObjectsOfFirstRelease(t *testing.T) {
 
 	md := s.server.until(t, "stored", "Preloaded", isTrue(v1alpha1.ConditionPreloaded))
 	s.holds(hangzhou, "qwen/stored", "v1", files)
-	if got := s.server.kubectl(t, "get", "md/stored", "mr/default.stored", "-o", "jsonpath={..warm}"); got != "1/1 1/1" {
-		t.Errorf("one of two nodes should preload it, and the earlier fields say %q", got)
+	if got := s.server.kubectl(t, "get", "modeldistribution/stored", "-o", "jsonpath={.status.summary.preloaded}"); got != "1/1" {
+		t.Errorf("one of two nodes should preload it, and the summary says %q", got)
 	}
-	if got := s.server.kubectl(t, "get", "mr", "default.stored", "-o", "jsonpath={.spec.preloadConfig}"); got != `{"nodeCount":1,"tier":"Memory"}` {
-		t.Errorf("the replica's preloadConfig is %s", got)
+	if got := s.server.kubectl(t, "get", "modelreplica", "default.stored", "-o", "jsonpath={.spec.preloadConfig.nodeCount}"); got != "1" {
+		t.Errorf("the replica's nodeCount is %s", got)
 	}
-	s.server.kubectl(t, "patch", "md", "copied", "--type=merge", "-p", `{"spec":{"paused":false}}`)
+	s.server.kubectl(t, "patch", "modeldistribution", "copied", "--type=merge", "-p", `{"spec":{"paused":false}}`)
 	if copied := s.server.until(t, "copied", "Synced", isTrue(v1alpha1.ConditionSynced)); copied.Status.Digest != md.Status.Digest {
 		t.Errorf("the copy is %s, and its source %s", copied.Status.Digest, md.Status.Digest)
 	}
@@ -121,7 +121,7 @@ func TestObjectsOfFirstRelease(t *testing.T) {
 	})
 
 	// That release copied the login for pushing into clusters.
-	s.server.kubectl(t, "delete", "md", "gone")
+	s.server.kubectl(t, "delete", "modeldistribution", "gone")
 	if secrets := s.server.kubectl(t, "get", "secrets", "--namespace", shoalNS); strings.Contains(secrets, ".pull") {
 		t.Errorf("the Secret of the deleted model stays:\n%s", secrets)
 	}
@@ -162,16 +162,5 @@ func TestChartAdoptsOnlyItsOwn(t *testing.T) {
 	install := append([]string{"install", "shoal", chart, "--namespace", shoalNS, "--create-namespace"}, adopt...)
 	if out, err := helm(t, s.kubeconfig, install...); err == nil || !strings.Contains(out, "belongs to another product") {
 		t.Errorf("%v\n%s", err, out)
-	}
-}
-
-// TestChartLeavesShortName: where Cluster API runs, "kubectl delete md" deletes no models.
-func TestChartLeavesShortName(t *testing.T) {
-	t.Parallel()
-	for api, want := range map[string]bool{"cluster.x-k8s.io/v1beta2": false, "example.com/v1": true} {
-		out, err := helm(t, "", "template", "shoal", chart, "--show-only", "templates/crds.yaml", "--api-versions", api)
-		if err != nil || strings.Contains(out, " - md\n") != want || !strings.Contains(out, " - mdist\n") {
-			t.Errorf("with %s, the short name md should exist: %t (%v)", api, want, err)
-		}
 	}
 }

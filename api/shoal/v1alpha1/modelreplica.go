@@ -29,12 +29,11 @@ const (
 // cluster then does not wait for the Pods that use the volumes, and keeps the volumes for the new ModelReplica.
 const SuccessorAnnotation = "shoal.dev/successor"
 
-// LabelsAnnotation has the labels of the ModelDistribution, as in a=b,c=d. Volumes select models by them. It is no field,
-// because clusters of 0.2.0 would then refuse every model with a label.
+// LabelsAnnotation has the labels of the ModelDistribution, as in a=b,c=d. Volumes select models by them.
 const LabelsAnnotation = "shoal.dev/labels"
 
 // SourceAnnotation names the repository of a model hub from which the image was packed, as a hash. The shared endpoint
-// gives the image's files to the readers of that repository. It is no field, because clusters of earlier releases would
+// gives the image's files to the readers of that repository. It is no field, because clusters of 0.6.0 would
 // refuse it.
 const SourceAnnotation = "shoal.dev/source-repository"
 
@@ -54,14 +53,13 @@ func DistributionAnnotations() []string {
 //
 // +kubebuilder:object:root=true
 // +kubebuilder:subresource:status
-// +kubebuilder:resource:scope=Cluster,shortName=mrep;mr
+// +kubebuilder:resource:scope=Cluster,shortName=mrep
 // +kubebuilder:metadata:labels="app.kubernetes.io/part-of=shoal"
 // +kubebuilder:printcolumn:name="Model",type=string,JSONPath=`.spec.modelName`
 // +kubebuilder:printcolumn:name="Version",type=string,JSONPath=`.spec.modelVersion`
 // +kubebuilder:printcolumn:name="Volume",type=string,JSONPath=`.spec.volume`
 // +kubebuilder:printcolumn:name="Ready",type=string,JSONPath=`.status.conditions[?(@.type=="Ready")].status`
 // +kubebuilder:printcolumn:name="In Memory",type=string,JSONPath=`.status.inMemory`
-// +kubebuilder:printcolumn:name="Warm",type=string,JSONPath=`.status.warm`,priority=1
 // +kubebuilder:printcolumn:name="Age",type=date,JSONPath=`.metadata.creationTimestamp`
 type ModelReplica struct {
 	metav1.TypeMeta   `json:",inline"`
@@ -174,11 +172,6 @@ type ModelReplicaStatus struct {
 	// Nodes that have the complete model in memory, of all nodes that should preload it, for example 11/12.
 	// +optional
 	InMemory string `json:"inMemory,omitempty"`
-	// Nodes that have the model at the wanted tier, of all nodes that should preload it, for example 12/12.
-	//
-	// Deprecated: use nodes or inMemory.
-	// +optional
-	Warm string `json:"warm,omitempty"`
 	// Whether a node is downloading the model. Meanwhile, copies to registries that no cluster needs have to wait.
 	// +optional
 	Downloading bool `json:"downloading,omitempty"`

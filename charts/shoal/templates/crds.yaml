@@ -13,9 +13,6 @@ ModelDistribution, the built-in registry RetainedImage, and a member ModelReplic
 {{- end }}
 {{- $_ := set $crd.metadata "labels" (merge (fromYaml (include "shoal.labels" (list $ "api"))) ($crd.metadata.labels | default dict)) }}
 {{- $_ := merge $crd.metadata.annotations ($.Values.commonAnnotations | default dict) }}
-{{- if and $crd.spec.names.shortNames (include "shoal.hasClusterAPI" $) }}
-{{- $_ := set $crd.spec.names "shortNames" (without $crd.spec.names.shortNames "md") }}
-{{- end }}
 {{- if $.Values.crds.keep }}
 {{- $_ := set $crd.metadata.annotations "helm.sh/resource-policy" "keep" }}
 {{- end }}

@@ -55,8 +55,7 @@ type holding struct {
 func (h holding) isOnlyCopy() bool { return len(h.images) > 0 && !h.elsewhere }
 
 func holdingOf(md *v1alpha1.ModelDistribution) holding {
-	spec := md.Spec.DeepCopy()
-	spec.ResolveAliases()
+	spec := &md.Spec
 	h := holding{uploaded: registries.HasBuiltInSource(spec)}
 	wasCopied := false
 	for _, r := range md.Status.Registries {
@@ -225,7 +224,6 @@ func listHolders(ctx context.Context, from client.Reader, how ...client.ListOpti
 func (k *Keeper) canPackAgain(ctx context.Context, md *v1alpha1.ModelDistribution) bool {
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
-	md.Spec.ResolveAliases()
 	err := k.cfg.CheckSource(ctx, md)
 	if err != nil {
 		k.cfg.Log.Warn("the built-in registry keeps its disk: a model may not be packed again",

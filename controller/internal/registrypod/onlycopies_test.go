@@ -140,10 +140,6 @@ func TestOnlyCopyStays(t *testing.T) {
 		"models from a hub":            {},
 		"an upload":                    {before: func(w *world) { w.upload() }, stays: hasUploads},
 		"an upload at the last moment": {after: func(w *world) { w.upload() }, stays: hasUploads},
-		"an upload under the earlier name of its source": {after: func(w *world) {
-			source := &w.upload().Spec.ModelSource
-			source.Registry, source.Image = source.Image, nil //nolint:staticcheck // objects still use it
-		}, stays: hasUploads},
 		"an upload that goes with its object": {
 			before: func(w *world) { w.upload().Spec.DeletionPolicy = v1alpha1.DeletionDelete }, stays: hasUploads,
 		},

@@ -15,7 +15,6 @@ spec:
     plural: modeldistributions
     shortNames:
     - mdist
-    - md
     singular: modeldistribution
   scope: Namespaced
   versions:
@@ -43,10 +42,6 @@ spec:
       type: string
     - jsonPath: .status.summary.inMemory
       name: In Memory
-      type: string
-    - jsonPath: .status.summary.warm
-      name: Warm
-      priority: 1
       type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
@@ -1609,12 +1604,6 @@ spec:
                   registries:
                     description: Registries that have the image, of all registries,
                       for example 2/2.
-                    type: string
-                  warm:
-                    description: |-
-                      An earlier name of preloaded.
-
-                      Deprecated: use preloaded.
                     type: string
                 type: object
               upload:

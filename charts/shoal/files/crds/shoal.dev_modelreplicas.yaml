@@ -15,7 +15,6 @@ spec:
     plural: modelreplicas
     shortNames:
     - mrep
-    - mr
     singular: modelreplica
   scope: Cluster
   versions:
@@ -34,10 +33,6 @@ spec:
       type: string
     - jsonPath: .status.inMemory
       name: In Memory
-      type: string
-    - jsonPath: .status.warm
-      name: Warm
-      priority: 1
       type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
@@ -579,12 +574,6 @@ spec:
                   It is 0 until the cluster has seen the object.
                 format: int64
                 type: integer
-              warm:
-                description: |-
-                  Nodes that have the model at the wanted tier, of all nodes that should preload it, for example 12/12.
-
-                  Deprecated: use nodes or inMemory.
-                type: string
             type: object
         required:
         - spec

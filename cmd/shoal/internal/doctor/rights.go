@@ -62,8 +62,6 @@ func (f *facts) namespacesWith(has func(*v1alpha1.ModelDistribution) bool) (name
 
 // secretsOf returns the names of all Secrets that the hub reads for a model, in that model's namespace.
 func secretsOf(spec *v1alpha1.ModelDistributionSpec) []string {
-	spec = spec.DeepCopy()
-	spec.ResolveAliases()
 	names := []string{sources.SecretName(&spec.ModelSource)}
 	for _, r := range spec.Targets.Registries {
 		names = append(names, string(r.Secret), string(r.PullSecret))

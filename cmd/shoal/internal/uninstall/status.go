@@ -45,7 +45,7 @@ func distributions() objectKind {
 			}
 			return map[string]any{
 				"phase": v1alpha1.PhasePending, "clusters": old.Clusters,
-				"summary": map[string]any{"clusters": nil, "preloaded": nil, "inMemory": nil, "warm": nil},
+				"summary": map[string]any{"clusters": nil, "preloaded": nil, "inMemory": nil},
 			}
 		},
 	}
@@ -58,7 +58,7 @@ func replicas() objectKind {
 			shoalv1alpha1.ConditionVolumesReady, shoalv1alpha1.ConditionImageReadable, shoalv1alpha1.ConditionPreloaded,
 			shoalv1alpha1.ConditionReady, shoalv1alpha1.ConditionHealthy,
 		},
-		fields: func(status) map[string]any { return map[string]any{"nodes": nil, "inMemory": nil, "warm": nil} },
+		fields: func(status) map[string]any { return map[string]any{"nodes": nil, "inMemory": nil} },
 	}
 }
 

@@ -5,24 +5,8 @@ import (
 	"fmt"
 )
 
-// This file has the names of release 0.0.1. The fields with such names stand beside today's.
-
-// RegistrySource is an earlier name of ImageSource.
-//
-// Deprecated: use ImageSource.
-// +kubebuilder:object:generate=false
-type RegistrySource = ImageSource
-
-// HubModel is an earlier name of ModelHubName.
-//
-// Deprecated: use ModelHubName.
-// +kubebuilder:object:generate=false
-type HubModel = ModelHubName
-
-// PhasePreloading is never written any more, because Ready does not wait for preloading.
-//
-// Deprecated: use ConditionPreloaded.
-const PhasePreloading Phase = "Preloading"
+// Four fields of a spec had other names in release 0.0.1. Kubernetes would drop them from stored objects
+// if the CRDs lacked them, so they stand beside today's.
 
 // ResolveAliases copies the values of deprecated fields into the fields that replace them, where those
 // are empty. Call it on a spec from an API server, and then read only today's fields. It returns advice
@@ -50,6 +34,9 @@ func (s *ModelDistributionSpec) ResolveAliases() (advice []string) {
 	}
 	return advice
 }
+
+// DeprecatedFields returns the advice of ResolveAliases, and does not change s.
+func (s *ModelDistributionSpec) DeprecatedFields() []string { return s.DeepCopy().ResolveAliases() }
 
 // ResolveAliases is like that of ModelDistributionSpec. It reports whether a deprecated field is set.
 // p may be nil.

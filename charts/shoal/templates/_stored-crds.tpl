@@ -10,11 +10,3 @@ the sha256 of their whole schema. Another product's definition of the same name 
 {{- if has ((first .spec.versions).schema | toJson | sha256sum) $known }}true{{ end }}
 {{- end }}
 {{- end }}
-
-{{/*
-Whether the cluster has Cluster API: "true" or "". Its MachineDeployments have the short name md, which was also that of
-ModelDistributions in release 0.0.1. "kubectl delete md" must not change its meaning there.
-*/}}
-{{- define "shoal.hasClusterAPI" -}}
-{{- if or (.Capabilities.APIVersions.Has "cluster.x-k8s.io/v1beta1") (.Capabilities.APIVersions.Has "cluster.x-k8s.io/v1beta2") }}true{{ end }}
-{{- end }}
