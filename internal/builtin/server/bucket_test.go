@@ -89,7 +89,7 @@ func wantError(t *testing.T, err error, words ...string) {
 // beginUpload sends a shard of zeros, and does not commit it.
 func (f *fixture) beginUpload() (repo *registry.Repository, location string) {
 	ctx := wait.Context(f.t)
-	repo = f.open("a", "a/model")
+	repo = f.open("a@v1", "a/model")
 	f.inChunks = true
 	must(f.t, repo.Reserve(ctx, "v1", shard))
 	location, err := repo.StartUpload(ctx)
@@ -123,7 +123,7 @@ func TestBucketLimit(t *testing.T) {
 	f.restart()
 	f.wantShards(1)
 	f.wantCounted()
-	err := f.open("b", "b/model").Reserve(wait.Context(t), "v1", shard)
+	err := f.open("b@v1", "b/model").Reserve(wait.Context(t), "v1", shard)
 	wantError(t, err, "the model needs 16", "registry.bucket.limit", "--bucket-limit")
 	must(t, repo.EndReservation(wait.Context(t), "v1"))
 	f.wantShards(0)

@@ -36,7 +36,7 @@ import (
 )
 
 // fixture is a registry behind TLS, on a disk of a given capacity. The login "a@v1" may write a/model:v1, and so on.
-// The login "a" is one that a hub of an earlier release has checked, and "a@sha256-HEX.sig" one of shoal sign.
+// The login "a@sha256-HEX.sig" is one of shoal sign.
 // "a@read-v1" only reads a/model:v1.
 type fixture struct {
 	inChunks bool // the test needs large shards
@@ -263,34 +263,34 @@ func TestWhoUsesTheRegistry(t *testing.T) {
 		{"", "GET", "/v2/a/model/manifests/v1", "", 401},
 		{"a:wrong", "GET", "/v2/a/model/manifests/v1", "", 401},
 		{"node", "GET", "/v2/a/model/blobs/" + layer, "", 401},
-		{"a", "GET", "/v2/a/model/manifests/v1", "", 200},
-		{"a", "DELETE", "/v2/a/model/manifests/v1", "", 403},
-		{"a", "DELETE", "/v2/a/model/blobs/" + layer, "", 403},
-		{"a", "GET", "/v2/a/model/more/tags/list", "", 403},
-		{"a", "GET", builtin.StatusPath, "", 403},
-		{"a", "GET", builtin.ImagesPath, "", 403},
+		{"a@v1", "GET", "/v2/a/model/manifests/v1", "", 200},
+		{"a@v1", "DELETE", "/v2/a/model/manifests/v1", "", 403},
+		{"a@v1", "DELETE", "/v2/a/model/blobs/" + layer, "", 403},
+		{"a@v1", "GET", "/v2/a/model/more/tags/list", "", 403},
+		{"a@v1", "GET", builtin.StatusPath, "", 403},
+		{"a@v1", "GET", builtin.ImagesPath, "", 403},
 		{"mirror", "GET", builtin.ImagesPath, "", 403},
 		{"", "GET", builtin.CheckPath, "", 401},
 		{"node", "GET", builtin.CheckPath, "", 401},
-		{"a", "GET", builtin.CheckPath, "", 403},
-		{"a", "POST", builtin.CheckPath, "", 403},
+		{"a@v1", "GET", builtin.CheckPath, "", 403},
+		{"a@v1", "POST", builtin.CheckPath, "", 403},
 		{"mirror", "GET", builtin.CheckPath, "", 403},
 		{"registry", "GET", builtin.CheckPath, "", 200},
 		{"registry", "GET", "/v2/a/model/manifests/v1", "", 403},
-		{"a", "POST", "/v2/a/model/blobs/uploads/?" + mount, "", 201},
-		{"b", "GET", "/v2/a/model/manifests/v1", "", 403},
-		{"b", "GET", "/v2/a/model/tags/list", "", 403},
-		{"b", "HEAD", "/v2/a/model/blobs/" + layer, "", 403},
-		{"b", "PUT", "/v2/a/model/manifests/v1", "", 403},
-		{"b", "PUT", "/v2/a/model/_shoal/reservations/v1?bytes=1", "", 403},
-		{"b", "GET", "/v2/b/model/../../a/model/manifests/v1", "", 404},
-		{"b", "GET", "/v2/_catalog", "", 404},
-		{"b", "POST", "/v2/b/model/blobs/uploads/?" + mount, "", 202},
-		{"b", "POST", "/v2/b/model/blobs/uploads/?" + mount + "&from=b/model", "", 202},
-		{"b", "POST", "/v2/b/model/blobs/uploads/?from=b/model", mount, 202},
-		{"b", "GET", "/v2/b/model/blobs/" + layer, "", 404},
-		{"b", "GET", "/v2/b/model/manifests/" + index, "", 404},
-		{"b", "PUT", "/v2/b/model/_shoal/reservations/v1?bytes=-1", "", 400},
+		{"a@v1", "POST", "/v2/a/model/blobs/uploads/?" + mount, "", 201},
+		{"b@v1", "GET", "/v2/a/model/manifests/v1", "", 403},
+		{"b@v1", "GET", "/v2/a/model/tags/list", "", 403},
+		{"b@v1", "HEAD", "/v2/a/model/blobs/" + layer, "", 403},
+		{"b@v1", "PUT", "/v2/a/model/manifests/v1", "", 403},
+		{"b@v1", "PUT", "/v2/a/model/_shoal/reservations/v1?bytes=1", "", 403},
+		{"b@v1", "GET", "/v2/b/model/../../a/model/manifests/v1", "", 404},
+		{"b@v1", "GET", "/v2/_catalog", "", 404},
+		{"b@v1", "POST", "/v2/b/model/blobs/uploads/?" + mount, "", 202},
+		{"b@v1", "POST", "/v2/b/model/blobs/uploads/?" + mount + "&from=b/model", "", 202},
+		{"b@v1", "POST", "/v2/b/model/blobs/uploads/?from=b/model", mount, 202},
+		{"b@v1", "GET", "/v2/b/model/blobs/" + layer, "", 404},
+		{"b@v1", "GET", "/v2/b/model/manifests/" + index, "", 404},
+		{"b@v1", "PUT", "/v2/b/model/_shoal/reservations/v1?bytes=-1", "", 400},
 		{"mirror", "GET", "/v2/a/model/blobs/" + layer, "", 200},
 		{"mirror", "POST", "/v2/a/model/blobs/uploads/", "", 403},
 		{"mirror", "DELETE", "/v2/a/model/manifests/v1", "", 403},
@@ -302,9 +302,9 @@ func TestWhoUsesTheRegistry(t *testing.T) {
 		}
 	}
 
-	raw, err := io.ReadAll(fetch(t, f.open("a", "a/model"), image.Manifest.Digest))
+	raw, err := io.ReadAll(fetch(t, f.open("a@v1", "a/model"), image.Manifest.Digest))
 	must(t, err)
-	if f.open("b", "b/model").PushReference(wait.Context(t), image.Manifest, bytes.NewReader(raw), "stolen") == nil {
+	if f.open("b@stolen", "b/model").PushReference(wait.Context(t), image.Manifest, bytes.NewReader(raw), "stolen") == nil {
 		t.Error("a manifest may list the layers of another repository")
 	}
 }

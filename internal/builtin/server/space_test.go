@@ -112,7 +112,7 @@ func (f *fixture) interrupt(dir, state string) {
 		}
 	}))
 	defer f.before.Store(nil)
-	if _, err := pack(ctx, dir, f.open("a", "a/model"), "v1", state); err == nil {
+	if _, err := pack(ctx, dir, f.open("a@v1", "a/model"), "v1", state); err == nil {
 		f.t.Fatal("the upload was not interrupted")
 	}
 }
@@ -125,10 +125,10 @@ func TestInterruptedUpload(t *testing.T) {
 	f.interrupt(dir, state)
 	f.restart()
 	f.wantShards(1)
-	if err := f.open("b", "b/model").Reserve(wait.Context(t), "v1", shard/2); registry.StatusOf(err) != http.StatusInsufficientStorage {
+	if err := f.open("b@v1", "b/model").Reserve(wait.Context(t), "v1", shard/2); registry.StatusOf(err) != http.StatusInsufficientStorage {
 		t.Errorf("another upload gets the reserved space: %v", err)
 	}
-	result, err := pack(wait.Context(t), dir, f.open("a", "a/model"), "v1", state)
+	result, err := pack(wait.Context(t), dir, f.open("a@v1", "a/model"), "v1", state)
 	must(t, err)
 	if result.BytesSent > shard+1<<18 {
 		t.Errorf("%d bytes were sent", result.BytesSent)
@@ -171,7 +171,7 @@ func TestModelThatDoesNotFit(t *testing.T) {
 	f := newFixture(t)
 	f.inChunks = true
 	f.capacity.Store(shard + shard/2)
-	_, err := pack(wait.Context(t), newModel(t, 1, 2), f.open("a", "a/model"), "v1", "")
+	_, err := pack(wait.Context(t), newModel(t, 1, 2), f.open("a@v1", "a/model"), "v1", "")
 	for _, want := range []string{"the built-in registry: the model needs 32", "room for 24MiB", "registry.storage.size", "registry.keepFree"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q in: %v", want, err)
@@ -190,7 +190,7 @@ func TestUnannouncedBytes(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	f.capacity.Store(4 << 20)
-	repo := f.open("a", "a/model")
+	repo := f.open("a@v1", "a/model")
 	location, err := repo.StartUpload(wait.Context(t))
 	must(t, err)
 	if _, err := repo.UploadChunk(wait.Context(t), location, 0, make([]byte, 5<<20)); err == nil {
@@ -198,7 +198,7 @@ func TestUnannouncedBytes(t *testing.T) {
 	}
 	req, err := http.NewRequestWithContext(wait.Context(t), http.MethodPatch, location, io.LimitReader(rand.Reader, 64<<20))
 	must(t, err)
-	req.SetBasicAuth("a", "right")
+	req.SetBasicAuth("a@v1", "right")
 	if resp, err := repo.Transport().RoundTrip(req); err == nil {
 		resp.Body.Close()
 	}
@@ -210,14 +210,14 @@ func TestUnannouncedBytes(t *testing.T) {
 func TestReservationsAreBounded(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
-	repo := f.open("a", "a/model")
+	repo := f.open("hub", "a/model")
 	for i := range maxReservations + 1 {
 		if err := repo.Reserve(wait.Context(t), fmt.Sprint(i), 0); (err != nil) != (i == maxReservations) {
 			t.Fatalf("reservation %d: %v", i, err)
 		}
 	}
 	must(t, repo.Reserve(wait.Context(t), "0", 1))
-	must(t, f.open("b", "b/model").Reserve(wait.Context(t), "v1", 1))
+	must(t, f.open("b@v1", "b/model").Reserve(wait.Context(t), "v1", 1))
 }
 
 // TestManifestWithoutLink: the layers of an image stay if the link of its index is lost.

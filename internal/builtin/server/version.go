@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"path"
 
 	"github.com/opencontainers/go-digest"
 
@@ -33,11 +32,6 @@ func (l layout) checkVersion(ctx context.Context, grant builtin.Grant, method st
 	if allowed || err != nil {
 		return err
 	}
-	if grant.Tag == "" {
-		return &refusal{http.StatusForbidden, "DENIED", fmt.Sprintf(
-			"the tag %s exists, and a login of an earlier release cannot replace it: "+
-				"try again when Shoal's controller is upgraded", to.tag)}
-	}
 	return &refusal{http.StatusForbidden, "DENIED", fmt.Sprintf(
 		"the login is for the version %s, and %s belongs to another one", grant.Tag, to.tag)}
 }
@@ -45,12 +39,9 @@ func (l layout) checkVersion(ctx context.Context, grant builtin.Grant, method st
 func (l layout) mayChange(ctx context.Context, grant builtin.Grant, to target) (bool, error) {
 	switch {
 	case to.kind == kindReservation:
-		return grant.Tag == "" || grant.Tag == to.tag, nil
+		return grant.Tag == to.tag, nil
 	case builtin.IsRecordTag(to.tag):
 		return false, nil
-	case grant.Tag == "": // its version is not known, so it only adds tags
-		_, err := l.files.GetContent(ctx, path.Join(l.in(to.repository, tagsDir), to.tag, currentLink))
-		return isMissing(err), unlessMissing(err)
 	case to.tag == grant.Tag || to.tag == grant.Tag+modelPackSuffix:
 		return true, nil
 	}

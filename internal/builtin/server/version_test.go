@@ -52,10 +52,6 @@ func TestLoginReachesOnlyItsVersion(t *testing.T) {
 		{"a@v2", "sha256-" + first.Digest.Encoded() + ".att", false},
 		{"a@v2", "sha256-" + signature.Digest.Encoded() + ".sig", false},
 		{"a@v2", builtin.RecordTag("a/v2/record"), false},
-		{"a", builtin.RecordTag("a/v2/record"), false},
-		{"a", "v1", false},
-		{"a", "sha256-" + first.Digest.Encoded() + ".sig", false},
-		{"a", "v3", true},
 	} {
 		err := f.open(c.who, "a/model").PushReference(wait.Context(t), second, bytes.NewReader(raw), c.tag)
 		if c.allowed && err != nil || !c.allowed && registry.StatusOf(err) != http.StatusForbidden {
