@@ -9,7 +9,7 @@ import (
 // adviceByModel is what package scheduling has to say about each model.
 type adviceByModel = map[string]scheduling.Advice
 
-// SetAdvice implements scheduling.AdviceRecorder.
+// SetAdvice implements scheduling.Region.
 func (w *regionWatcher) SetAdvice(byModel adviceByModel) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

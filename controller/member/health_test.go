@@ -33,7 +33,7 @@ func TestHealthOverTime(t *testing.T) {
 		err     error
 		want    string // the reasons of Ready, Healthy and Preloaded
 	}{
-		{name: "a tracker of an earlier release", model: has, want: "Done Done Done"},
+		{name: "no state of the region", model: has, want: "Done Done Done"},
 		{name: "all is well", region: &works, model: has, want: "Done Done Done"},
 		{name: "the tracker restarts", err: down, want: "Done Done Done"},
 		{name: "the tracker stays away", after: outageGrace, err: down, want: "Done NoTracker Done"},

@@ -137,7 +137,7 @@ func Add(mgr ctrl.Manager, cfg Config) error {
 		if cfg.Placeholders {
 			steering.PlaceholderNamespace = cfg.ownNamespace()
 		}
-		if m.scheduling, err = scheduling.AddWith(mgr, m.region, steering); err != nil {
+		if m.scheduling, err = scheduling.Add(mgr, m.region, steering); err != nil {
 			return err
 		}
 	}

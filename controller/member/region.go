@@ -32,11 +32,11 @@ type regionState struct {
 	models map[string]wire.ModelStatus
 	// problems are the problems of nodes.
 	problems map[string][]wire.Problem
-	// waits are the downloads for which Pods wait, by node. Peers and trackers of earlier releases send none.
+	// waits are the downloads for which Pods wait, by node.
 	waits map[string][]wire.Wait
 	// images are the container images of these Pods, by node.
 	images map[string][]wire.ImageProgress
-	// delivery is the state of mirrors and peers. It is nil if the tracker is of an earlier release.
+	// delivery is the state of mirrors and peers. It is nil until the tracker has answered.
 	delivery *wire.RegionStatus
 	// advice is about Pods that wait for a new node, or have missed the nodes with their model.
 	advice adviceByModel
@@ -122,7 +122,7 @@ func (w *regionWatcher) Holders(ctx context.Context, model string) (wire.Holders
 	return w.tracker.Holders(ctx, model)
 }
 
-// SetWaitingPods implements scheduling.WaitingPodsRecorder.
+// SetWaitingPods implements scheduling.Region.
 func (w *regionWatcher) SetWaitingPods(byModel map[string][]string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -132,7 +132,7 @@ func (w *regionWatcher) SetWaitingPods(byModel map[string][]string) {
 	}
 }
 
-// SetStaleLabels implements scheduling.StaleLabelsRecorder.
+// SetStaleLabels implements scheduling.Region.
 func (w *regionWatcher) SetStaleLabels(byModel map[string][]string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -142,7 +142,7 @@ func (w *regionWatcher) SetStaleLabels(byModel map[string][]string) {
 	}
 }
 
-// RequestDownloads implements scheduling.DownloadRequester.
+// RequestDownloads implements scheduling.Region.
 func (w *regionWatcher) RequestDownloads(byModel map[string][]string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

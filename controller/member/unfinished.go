@@ -94,14 +94,14 @@ func (w *regionWatcher) setUnfinished(announced []announcedModel, states []*repl
 	w.unfinished = claims
 }
 
-// UnfinishedClaims implements scheduling.Forecaster.
+// UnfinishedClaims implements scheduling.Region.
 func (w *regionWatcher) UnfinishedClaims() map[client.ObjectKey]string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.unfinished
 }
 
-// ExpectPods implements scheduling.Forecaster.
+// ExpectPods implements scheduling.Region.
 func (w *regionWatcher) ExpectPods(pods []corev1.Pod) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -41,23 +41,15 @@ func (p Prospect) and(other Prospect, pod *corev1.Pod) Prospect {
 	return p
 }
 
-// AdviceRecorder is a Region that wants to know the Advice.
-type AdviceRecorder interface {
-	// SetAdvice gets it by the name of the ModelReplica.
-	SetAdvice(byModel map[string]Advice)
-}
-
 func (c *Controller) giveAdvice() {
-	if r, ok := c.region.(AdviceRecorder); ok {
-		byModel := map[string]Advice{}
-		for model := range c.holders {
-			if advice := (Advice{Prospect: c.prospects[model], Refusal: c.refusals[model]}); advice != (Advice{}) {
-				byModel[model] = advice
-			}
+	byModel := map[string]Advice{}
+	for model := range c.holders {
+		if advice := (Advice{Prospect: c.prospects[model], Refusal: c.refusals[model]}); advice != (Advice{}) {
+			byModel[model] = advice
 		}
-		c.misses.advise(byModel)
-		r.SetAdvice(byModel)
 	}
+	c.misses.advise(byModel)
+	c.region.SetAdvice(byModel)
 }
 
 // handleForUsers is handle, with a note on who must act in the refusal and in each warning.

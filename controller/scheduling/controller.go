@@ -69,7 +69,7 @@ type Controller struct {
 	changes      chan event.GenericEvent // causes a reconciliation
 
 	nextUpdate time.Time
-	unfinished map[client.ObjectKey]string // see Forecaster
+	unfinished map[client.ObjectKey]string // see Region.UnfinishedClaims
 	holders    map[string]modelHolders     // by model
 	requests   requests
 	bound      boundClaims
@@ -81,31 +81,28 @@ type Controller struct {
 	stale      map[download]time.Time // since when a labelled node lacks a model
 }
 
-// Region provides what the region's tracker knows.
+// Region provides what the region's tracker knows, and takes the Controller's findings. All maps
+// have the names of ModelReplicas as their keys, unless a method says otherwise.
 type Region interface {
 	// CountedModels returns the states of models by the names of their ModelReplicas. complete is false while the
 	// tracker does not answer, or while reports of nodes are missing.
 	CountedModels() (models map[string]wire.ModelStatus, complete bool)
 	// Holders returns the nodes that have a model.
 	Holders(ctx context.Context, model string) (wire.Holders, error)
-}
+	// UnfinishedClaims returns the claims that will exist when their models are packed, with the names of their
+	// ModelReplicas. The caller must not change the result.
+	UnfinishedClaims() map[client.ObjectKey]string
 
-// WaitingPodsRecorder is a Region that wants to know which Pods wait for a node with their model.
-type WaitingPodsRecorder interface {
-	// SetWaitingPods gets all of these Pods as sorted NAMESPACE/NAME, by the name of the ModelReplica.
-	SetWaitingPods(byModel map[string][]string)
-}
-
-// StaleLabelsRecorder is a Region that wants to know which nodes have the label of a model that they lack.
-type StaleLabelsRecorder interface {
-	// SetStaleLabels gets all of these nodes, sorted, by the name of the ModelReplica.
-	SetStaleLabels(byModel map[string][]string)
-}
-
-// DownloadRequester is a Region that can make nodes fetch models.
-type DownloadRequester interface {
-	// RequestDownloads gets all nodes that should fetch a model for a waiting Pod, sorted, by the name of the ModelReplica.
+	// RequestDownloads gets all nodes that should fetch a model for a waiting Pod, sorted.
 	RequestDownloads(byModel map[string][]string)
+	// ExpectPods gets the Pods for which nodes fetch models. Each has the name of its node.
+	ExpectPods(pods []corev1.Pod)
+	// SetWaitingPods gets all Pods that wait for a node with their model, as sorted NAMESPACE/NAME.
+	SetWaitingPods(byModel map[string][]string)
+	// SetStaleLabels gets all nodes that have the label of a model that they lack, sorted.
+	SetStaleLabels(byModel map[string][]string)
+	// SetAdvice gets the Advice for each model that has some.
+	SetAdvice(byModel map[string]Advice)
 }
 
 // modelHolders are the nodes that have a model.
@@ -124,11 +121,8 @@ type Config struct {
 	Strong bool
 }
 
-// Add is AddWith, with an empty Config.
-func Add(mgr ctrl.Manager, region Region) (*Controller, error) { return AddWith(mgr, region, Config{}) }
-
-// AddWith adds a Controller to a manager, whose cache must use the options of PodCache for Pods.
-func AddWith(mgr ctrl.Manager, region Region, cfg Config) (*Controller, error) {
+// Add adds a Controller to a manager, whose cache must use the options of PodCache for Pods.
+func Add(mgr ctrl.Manager, region Region, cfg Config) (*Controller, error) {
 	c := &Controller{
 		client: mgr.GetClient(), apiServer: mgr.GetAPIReader(), events: mgr.GetEventRecorder("shoal-member"), region: region,
 		changes: make(chan event.GenericEvent, 1), holders: map[string]modelHolders{}, misses: misses{},
@@ -181,10 +175,7 @@ func (c *Controller) RegionChanged() {
 
 // Reconcile implements reconcile.Reconciler.
 func (c *Controller) Reconcile(ctx context.Context, _ ctrl.Request) (ctrl.Result, error) {
-	var unfinished map[client.ObjectKey]string // before the ModelReplicas, which take their place
-	if f, ok := c.region.(Forecaster); ok {
-		unfinished = f.UnfinishedClaims()
-	}
+	unfinished := c.region.UnfinishedClaims() // before the ModelReplicas, which take their place
 	// At the end of a packing, placeholders have to go before their Pods are scheduled.
 	if wait := time.Until(c.nextUpdate); wait > 0 && maps.Equal(unfinished, c.unfinished) {
 		return ctrl.Result{RequeueAfter: wait}, nil

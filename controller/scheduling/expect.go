@@ -7,7 +7,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 )
@@ -27,15 +26,6 @@ const (
 	// expectFor is how long a Pod is expected after the packing. If it has no node by then, the scheduler knows a reason.
 	expectFor = time.Minute
 )
-
-// Forecaster is a Region that knows which models are being packed, and prepares nodes for Pods.
-type Forecaster interface {
-	// UnfinishedClaims returns the claims that will exist when their models are packed, with the names of their
-	// ModelReplicas. The caller must not change the result.
-	UnfinishedClaims() map[client.ObjectKey]string
-	// ExpectPods gets the Pods for which nodes fetch models. Each has the name of its node.
-	ExpectPods(pods []corev1.Pod)
-}
 
 // lacksClaim reports whether a Pod has a claim of the annotation for which exists is false.
 func lacksClaim(pod *corev1.Pod, exists func(claim string) bool) bool {
@@ -105,7 +95,7 @@ func changeExpected(changes map[string]*string, n *corev1.Node, expected []strin
 	}
 }
 
-// expectedPods returns the argument of Forecaster.ExpectPods.
+// expectedPods returns the argument of Region.ExpectPods.
 func expectedPods(placed []placement) (pods []corev1.Pod) {
 	for _, place := range placed {
 		if place.keep && place.lacks {

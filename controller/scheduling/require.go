@@ -44,27 +44,19 @@ func (c *Controller) serveRequiringPods(ctx context.Context, volumes *modelVolum
 	for model, held := range c.holders {
 		has[model] = held.has
 	}
-	if r, ok := c.region.(DownloadRequester); ok {
-		need := downloadNeed{
-			required: needed, has: has, models: models,
-			fetchable: volumes.fetchable, unfinished: volumes.unfinished, drafts: volumes.drafts,
-		}
-		c.prospects, err = c.updateRequests(ctx, need, volumes, served, nodes)
-		r.RequestDownloads(c.requests.byModel(volumes.drafts))
+	need := downloadNeed{
+		required: needed, has: has, models: models,
+		fetchable: volumes.fetchable, unfinished: volumes.unfinished, drafts: volumes.drafts,
 	}
-	if f, ok := c.region.(Forecaster); ok {
-		f.ExpectPods(expectedPods(c.requests.placed))
-	}
+	c.prospects, err = c.updateRequests(ctx, need, volumes, served, nodes)
+	c.region.RequestDownloads(c.requests.byModel(volumes.drafts))
+	c.region.ExpectPods(expectedPods(c.requests.placed))
 	// Labels come second. A placeholder whose room its Pod has just taken would get another node.
 	failed := errors.Join(err, c.labelNodes(ctx, pods.Items, nodes, required, has))
-	if r, ok := c.region.(StaleLabelsRecorder); ok {
-		r.SetStaleLabels(c.findStaleLabels(nodes, required, has, time.Now()))
-	}
+	c.region.SetStaleLabels(c.findStaleLabels(nodes, required, has, time.Now()))
 	c.giveAdvice() // first, so that a Pod never seems to wait in vain for a moment
 	byModel := waitingPods(pods.Items, volumes)
-	if r, ok := c.region.(WaitingPodsRecorder); ok {
-		r.SetWaitingPods(byModel)
-	}
+	c.region.SetWaitingPods(byModel)
 	return len(byModel)+len(early) > 0, failed
 }
 

@@ -33,7 +33,7 @@ type modelVolumes struct {
 }
 
 // listVolumes also counts the claims of the annotation shoal.dev/use that will soon exist. unfinished is the result of
-// Forecaster.UnfinishedClaims.
+// Region.UnfinishedClaims.
 func listVolumes(ctx context.Context, from client.Reader, unfinished map[client.ObjectKey]string) (*modelVolumes, error) {
 	var claims corev1.PersistentVolumeClaimList
 	var replicas shoalv1alpha1.ModelReplicaList

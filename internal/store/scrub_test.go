@@ -58,7 +58,7 @@ type pausingPacer struct {
 
 func openPaced(t *testing.T) (*store.Store, *pausingPacer) {
 	p := &pausingPacer{paused: make(chan struct{}, 100), resume: make(chan struct{})}
-	return open(t, store.Config{Pacer: p, Awaited: new(p.awaited.Load)}), p
+	return open(t, store.Config{Pacer: p, Awaited: p.awaited.Load}), p
 }
 
 func (p *pausingPacer) WaitBackground(ctx context.Context, _ int) error {

@@ -43,15 +43,15 @@ type Config struct {
 	DigestsOnDemand bool
 	// PostponeDigests reports whether the CPUs are needed for something else than the sha256 of whole layers. Raw blobs
 	// are hashed all the same, because nothing else verifies them. It is called without locks. nil means never.
-	// Writing to the disk is postponed too, for up to syncEvery. It is a pointer, so that a Config can be compared.
-	PostponeDigests *func() bool
+	// Writing to the disk is postponed too, for up to syncEvery.
+	PostponeDigests func() bool
 	// Logger may be nil.
 	Logger *slog.Logger
 	// Pacer limits the writing and hashing in the background. nil means no limit.
 	Pacer Pacer
 	// Awaited reports whether a Pod or a person waits. The sha256 of layers is paced only while it returns false,
 	// and never if it is nil. It is called without locks, for each MiB.
-	Awaited *func() bool
+	Awaited func() bool
 }
 
 // Pacer slows down work that nobody waits for.
@@ -60,7 +60,7 @@ type Pacer interface {
 	WaitBackground(ctx context.Context, n int) error
 }
 
-func (c Config) isUrgent() bool { return c.PostponeDigests != nil && (*c.PostponeDigests)() }
+func (c Config) isUrgent() bool { return c.PostponeDigests != nil && c.PostponeDigests() }
 
 func (c Config) withDefaults() Config {
 	if c.SyncBytes <= 0 {

@@ -16,7 +16,7 @@ func (b *Blob) hashNextStep(ctx context.Context) (bool, error) {
 	b.mu.RLock()
 	mayYield := b.hashes != nil && b.hashed < b.pieces && b.marked.Has(b.hashed) // a raw blob is of no use before
 	b.mu.RUnlock()
-	if awaited := b.store.cfg.Awaited; mayYield && awaited != nil && !(*awaited)() {
+	if awaited := b.store.cfg.Awaited; mayYield && awaited != nil && !awaited() {
 		if err := b.store.paceHashing(ctx, int(min(hashStep, b.pieceLength))); err != nil {
 			return false, err
 		}

@@ -22,7 +22,7 @@ func TestPostponedDigest(t *testing.T) {
 		asked <- struct{}{}
 		return postponed.Load()
 	}
-	s, l := open(t, store.Config{PostponeDigests: &postpone}), small(t, 1)
+	s, l := open(t, store.Config{PostponeDigests: postpone}), small(t, 1)
 	b := create(t, s, spec(l))
 	defer closeBlob(t, b)
 	for i := range b.NumPieces() {
@@ -59,7 +59,7 @@ func TestCutThatLosesNoByte(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := store.Config{Dir: t.TempDir(), PostponeDigests: new(func() bool { return true })}
+			cfg := store.Config{Dir: t.TempDir(), PostponeDigests: func() bool { return true }}
 			s, l := open(t, cfg), small(t, 1)
 			b := create(t, s, spec(l))
 			defer closeBlob(t, b)

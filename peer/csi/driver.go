@@ -20,6 +20,7 @@ import (
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
 	"github.com/shoal-project/shoal/internal/disk"
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 // Name is the driver's name in PersistentVolumes, in Pods and in the CSIDriver object.
@@ -60,10 +61,9 @@ type Node interface {
 	// RestoreVolumes is called once at the start. `mounted` maps the target of each mounted volume to the folder of its
 	// model. The node releases the volumes of its last run that are not mounted any more.
 	RestoreVolumes(mounted map[string]string) error
-}
-
-// AnswerRecorder is a Node that wants to know why Pods do not get their volumes.
-type AnswerRecorder interface {
+	// MakeCache returns a folder that shows dir, the result of AwaitVolume, as the cache of a model hub.
+	// It stays until ReleaseVolume.
+	MakeCache(ctx context.Context, dir, target string, c clientcache.Cache) (string, error)
 	// NoteAnswer is called when a volume is refused or cannot be mounted. `refused` is nil if that is over: the volume
 	// is mounted, or its Pod has ended.
 	NoteAnswer(v Volume, refused error)
@@ -77,6 +77,8 @@ type Mounts interface {
 	Unmount(target string) error
 	// List returns the folders of models that are mounted, by their targets.
 	List() (map[string]string, error)
+	// Selections returns the targets of all mounted selections, also those of an earlier peer's folder.
+	Selections() ([]string, error)
 }
 
 // Driver answers the kubelet.

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -75,6 +76,12 @@ func (f *fake) ReleaseVolume(target string) error {
 }
 
 func (f *fake) RestoreVolumes(map[string]string) error { return nil }
+func (f *fake) NoteAnswer(Volume, error)               {}
+func (f *fake) Selections() ([]string, error)          { return nil, nil }
+
+func (f *fake) MakeCache(_ context.Context, dir, _ string, _ clientcache.Cache) (string, error) {
+	return dir + ".cache", nil
+}
 
 func (f *fake) Mount(dir, target string) error {
 	f.mu.Lock()
@@ -208,6 +215,7 @@ func TestParseVolume(t *testing.T) {
 		err        string
 	}{
 		{"claim", "model=m image=reg/m:1", nil, "", Volume{Model: "m", Image: "reg/m:1"}, ""},
+		{"claim of release 0.0.1", "replica=m", nil, "", Volume{Model: "m"}, ""},
 		{"claim with a Secret", "model=m image=reg/m:1", secret("reg"), "", Volume{Model: "m", Image: "reg/m:1"}, ""},
 		{"inline", "image=reg/m:1 csi.storage.k8s.io/ephemeral=true", nil, "", Volume{Image: "reg/m:1"}, ""},
 		{"inline with a Secret", "image=reg/m:1 csi.storage.k8s.io/ephemeral=true", secret("reg"), "", Volume{Image: "reg/m:1", Username: "u", Password: "p"}, ""},

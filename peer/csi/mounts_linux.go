@@ -117,6 +117,13 @@ func unmount(path string) error {
 // List implements Mounts.
 func (m *BindMounts) List() (map[string]string, error) { return Mounted(m.models) }
 
+// snapshotFolder matches where peers of 0.2.0 mounted a model below the target of a cache. Such a
+// mount lasts as long as its Pod.
+var snapshotFolder = regexp.MustCompile(`/models--[^/]+/snapshots/[0-9a-f]{40}$`)
+
+// volumeOf returns the target of the volume to which a mount point belongs.
+func volumeOf(mountPoint string) string { return snapshotFolder.ReplaceAllString(mountPoint, "") }
+
 // Mounted returns which models in the folder models are mounted, by their targets.
 func Mounted(models string) (map[string]string, error) {
 	f, err := os.Open("/proc/self/mountinfo")
@@ -136,13 +143,13 @@ func Mounted(models string) (map[string]string, error) {
 		shown, errShown := os.Stat(target)
 		tree, errTree := os.Stat(filepath.Join(models, folder))
 		if errShown == nil && errTree == nil && os.SameFile(shown, tree) { // otherwise the mount belongs to another peer
-			mounted[snapshotFolder.ReplaceAllString(target, "")] = filepath.Join(models, manifest)
+			mounted[volumeOf(target)] = filepath.Join(models, manifest)
 		}
 	}
 }
 
-// selections returns the targets of all mounted selections, also those of an earlier peer's folder.
-func (*BindMounts) selections() ([]string, error) {
+// Selections implements Mounts.
+func (*BindMounts) Selections() ([]string, error) {
 	mountinfo, err := os.ReadFile("/proc/self/mountinfo")
 	return selectionsIn(string(mountinfo)), err
 }

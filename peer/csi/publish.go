@@ -8,8 +8,6 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 // errReplaced ends a call when the kubelet makes another one for the same volume.
@@ -106,15 +104,9 @@ func (d *Driver) NodePublishVolume(ctx context.Context, req *csi.NodePublishVolu
 
 // noteAnswer tells the node about an answer to the kubelet, so that the cause reaches the cluster's status.
 func (d *Driver) noteAnswer(v Volume, refused error) {
-	if node, ok := d.cfg.Node.(AnswerRecorder); ok && v.Target != "" {
-		node.NoteAnswer(v, refused)
+	if v.Target != "" {
+		d.cfg.Node.NoteAnswer(v, refused)
 	}
-}
-
-// cacheMaker is a Node that can show models as caches of model hubs.
-type cacheMaker interface {
-	// MakeCache returns a folder that shows dir, the result of AwaitVolume, as a cache. It stays until ReleaseVolume.
-	MakeCache(ctx context.Context, dir, target string, c clientcache.Cache) (string, error)
 }
 
 // mount shows the model's folder in the layout that the volume asks for.
@@ -122,21 +114,12 @@ func (d *Driver) mount(ctx context.Context, dir string, v Volume) error {
 	if !v.isCache() {
 		return d.cfg.Mounts.Mount(dir, v.Target)
 	}
-	if node, ok := d.cfg.Node.(cacheMaker); ok {
-		cache, err := node.MakeCache(ctx, dir, v.Target, v.cache())
-		if err != nil {
-			return err
-		}
-		d.labelModel(cache)
-		return d.cfg.Mounts.Mount(cache, v.Target)
+	cache, err := d.cfg.Node.MakeCache(ctx, dir, v.Target, v.cache())
+	if err != nil {
+		return err
 	}
-	mounts, ok := d.cfg.Mounts.(interface {
-		MountAsHubCache(dir, target, name string) error
-	})
-	if !ok || v.ModelScopeName != "" {
-		return errors.New("this driver cannot show the layout of the model hub's cache")
-	}
-	return mounts.MountAsHubCache(dir, v.Target, v.HuggingFaceName)
+	d.labelModel(cache)
+	return d.cfg.Mounts.Mount(cache, v.Target)
 }
 
 // NodeUnpublishVolume implements csi.NodeServer. It unmounts the model.

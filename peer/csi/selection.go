@@ -16,7 +16,8 @@ import (
 // selectionWait is how long a Pod waits for the models of a selector. It fits into one call of the kubelet.
 const selectionWait = 90 * time.Second
 
-// selector is a Node that can show models by their labels. It calls label with each folder before that is visible.
+// selector is a Node that can show models by their labels, which one that is being uninstalled
+// cannot. It calls label with each folder before that is visible.
 type selector interface {
 	// OpenSelection returns a folder that follows v.Selection until ReleaseVolume. It first waits until the models
 	// that match now are there or have failed, or until ctx ends. If the disk refuses the folder, it returns "", and
@@ -24,10 +25,6 @@ type selector interface {
 	OpenSelection(ctx context.Context, v Volume, label func(dir string)) (dir string)
 	// ResumeSelections continues with those that RestoreVolumes has kept.
 	ResumeSelections(label func(dir string))
-}
-
-// selectionChecker is optional for a selector.
-type selectionChecker interface {
 	// CheckSelection tells the Pod with a UID if nothing updates the selection at target.
 	CheckSelection(target, podUID string)
 }
@@ -35,15 +32,10 @@ type selectionChecker interface {
 // resumeSelections continues with the selections of the last run, as far as the node knows them.
 func (d *Driver) resumeSelections(node selector) error {
 	node.ResumeSelections(d.labelModel)
-	mounts, ok := d.cfg.Mounts.(interface{ selections() ([]string, error) })
-	checker, checks := node.(selectionChecker)
-	if !ok || !checks {
-		return nil
-	}
-	targets, err := mounts.selections()
+	targets, err := d.cfg.Mounts.Selections()
 	for _, target := range targets {
 		if found := podOfTarget.FindStringSubmatch(target); found != nil && strings.HasPrefix(target, d.root+"/") {
-			checker.CheckSelection(target, found[1])
+			node.CheckSelection(target, found[1])
 		}
 	}
 	return err

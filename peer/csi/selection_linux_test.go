@@ -12,7 +12,7 @@ type mountinfo struct {
 	text string
 }
 
-func (m mountinfo) selections() ([]string, error) { return selectionsIn(m.text), nil }
+func (m mountinfo) Selections() ([]string, error) { return selectionsIn(m.text), nil }
 
 type checkedPods struct {
 	slowSelector

@@ -20,6 +20,7 @@ func (s slowSelector) OpenSelection(ctx context.Context, _ Volume, _ func(string
 }
 
 func (slowSelector) ResumeSelections(func(string)) {}
+func (slowSelector) CheckSelection(string, string) {}
 
 func TestSelectionAlwaysMounts(t *testing.T) {
 	for _, dir := range []string{"/models/shown", ""} {

@@ -3,6 +3,8 @@ package csi
 import (
 	"context"
 	"errors"
+
+	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 )
 
 // ServeUnmounts runs a driver that only unmounts, until ctx ends. It is for a node from which Shoal is being
@@ -25,6 +27,12 @@ func (leavingNode) RequestVolume(context.Context, Volume) (bool, error) {
 func (leavingNode) AwaitVolume(context.Context, string) (string, error) {
 	return "", errors.New("the volume was not requested")
 }
+
+func (leavingNode) MakeCache(context.Context, string, string, clientcache.Cache) (string, error) {
+	return "", errors.New("the volume was not requested")
+}
+
+func (leavingNode) NoteAnswer(Volume, error)               {}
 func (leavingNode) VolumeProgress(string) Progress         { return Progress{} }
 func (leavingNode) ReleaseVolume(string) error             { return nil }
 func (leavingNode) RestoreVolumes(map[string]string) error { return nil }

@@ -12,7 +12,7 @@ import (
 )
 
 // This file decides how two neighbours are connected. They have a news connection (newsconn.go), unless one of them is
-// slow, is of an earlier release, or got no range from the other. Then the torrent library connects them. So the library
+// slow, or got no range from the other. Then the torrent library connects them. So the library
 // works only for the neighbours that need it.
 
 // maxNewsConns is how many news connections a Session accepts, and maxNewsConnsPerHost how many from one address.
@@ -27,7 +27,6 @@ type links struct {
 	mu       sync.Mutex
 	dialled  map[string]*dialledLink // by the neighbour's address
 	accepted []string                // the same addresses
-	older    map[string]bool         // neighbours that do not know news
 }
 
 type dialledLink struct {
@@ -36,7 +35,7 @@ type dialledLink struct {
 }
 
 func newLinks() *links {
-	l := &links{dialled: map[string]*dialledLink{}, older: map[string]bool{}}
+	l := &links{dialled: map[string]*dialledLink{}}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l
 }
@@ -83,12 +82,12 @@ func (l *links) release(addr string) {
 	l.running.Done()
 }
 
-// dial runs a handshake in the background, and then `use` with its result. It reports false if the neighbour does not
-// know news.
+// dial runs a handshake in the background, and then `use` with its result. It reports false if the node has left
+// the swarm.
 func (l *links) dial(addr string, handshake func() (*newsConn, error), use func(*newsConn, error)) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.older[addr] || l.ctx.Err() != nil {
+	if l.ctx.Err() != nil {
 		return false
 	}
 	if l.dialled[addr] != nil {
@@ -104,9 +103,6 @@ func (l *links) dial(addr string, handshake func() (*newsConn, error), use func(
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		delete(l.dialled, addr)
-		if errors.Is(err, errNoNews) {
-			l.older[addr] = true
-		}
 	})
 	return true
 }

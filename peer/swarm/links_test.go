@@ -9,7 +9,6 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -87,33 +86,6 @@ func TestLateSlowNeighbourGetsEarlierPieces(t *testing.T) {
 	s.prepare = makeSlow
 	slow := s.start(func(i int) bool { return i == 0 })
 	s.wait(slow, fast)
-}
-
-func TestNeighbourOfAnEarlierRelease(t *testing.T) {
-	s := newStalledSwarm(t)
-	var asked atomic.Int64
-	older := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		asked.Add(1)
-		http.NotFound(w, r)
-	}))
-	defer older.Close()
-	s.prepare = func(c *Client) {
-		makeFast(c)
-		c.ranges.http.Transport = redirected{c.ranges.http.Transport.(*http.Transport), "/news", strings.TrimPrefix(older.URL, "http://")}
-	}
-	holder, n := s.start(func(i int) bool { return i > 0 }), s.start(none)
-	wait.For(t, "the node has what there is", func() bool { return n.session.Missing() == 1 })
-	n.awaitLinks(t, nil, []*node{holder})
-	if stats := n.session.Stats(); stats.ByRanges < testSize/2 {
-		t.Errorf("ranges were not used: %+v", stats)
-	}
-	wait.For(t, "the node remembers the neighbour's release", func() bool {
-		n.session.leaveLibrary(time.Now())
-		return len(n.session.links.addrs()) == 0
-	})
-	if asked.Load() > 2 {
-		t.Errorf("two nodes have asked for news %d times", asked.Load())
-	}
 }
 
 // A neighbour that the node cannot dial still sends its pieces, over its own connection.

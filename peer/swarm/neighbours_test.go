@@ -253,7 +253,7 @@ type spareRegistry struct {
 	has, idle bool
 }
 
-func (r spareRegistry) Spare(context.Context) (has, idle bool) { return r.has, r.idle }
+func (r spareRegistry) Spare(context.Context, bool) (has, idle bool) { return r.has, r.idle }
 
 // A Pod waits beside a neighbour that sends one block in a second.
 func TestWaitingPodGetsTheFastestHolder(t *testing.T) {

@@ -20,13 +20,11 @@ import (
 //	GET /v1/swarms/{info hash}/news?port={at which the caller listens}&id={of the caller}
 //	Upgrade: shoal-news/1
 //
-// The answer is 101 if the node agrees, 409 if it wants BitTorrent, and 503 if it wants no further connection now. Earlier
-// releases answer 404.
+// The answer is 101 if the node agrees, 409 if it wants BitTorrent, and 503 if it wants no further connection now.
 
 const newsProtocol = "shoal-news/1"
 
 var (
-	errNoNews       = errors.New("the neighbour does not know news")
 	errWantsLibrary = errors.New("the neighbour wants BitTorrent")
 	errNotNow       = errors.New("no further connection is wanted now")
 )
@@ -69,7 +67,7 @@ func (s *Session) dialNews(ctx context.Context, addr string) (*newsConn, error) 
 	case http.StatusServiceUnavailable:
 		return nil, errNotNow
 	}
-	return nil, errNoNews
+	return nil, fmt.Errorf("the neighbour answers %s", resp.Status)
 }
 
 // acceptNews handles the handshake of another node, and runs the connection.

@@ -91,7 +91,10 @@ type askedMirror struct {
 	asked *atomic.Int64
 }
 
-func (m askedMirror) SpareForPreload(context.Context) (has, idle bool) {
+func (m askedMirror) Spare(_ context.Context, isPreload bool) (has, idle bool) {
+	if !isPreload {
+		return m.has, m.idle
+	}
 	m.asked.Add(1)
 	return m.has, false
 }

@@ -97,13 +97,9 @@ func (s *Session) askMirror(ctx context.Context, trial *ranges.Trial) (has bool)
 	if registries := s.cfg.Registries(); len(registries) > 0 {
 		// Only the first mirror keeps this blob.
 		if mirror, ok := registries[0].(SpareRegistry); ok {
-			ask := mirror.Spare
-			if m, ok := mirror.(PreloadRegistry); ok && trial.Preload {
-				ask = m.SpareForPreload
-			}
 			asking, cancel := context.WithTimeout(ctx, askInterval)
 			defer cancel()
-			has, idle = ask(asking)
+			has, idle = mirror.Spare(asking, trial.Preload)
 			if has && idle {
 				spare = &spareMirror{mirror, trial}
 			}

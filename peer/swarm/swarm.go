@@ -83,14 +83,8 @@ type CheckingRegistry interface {
 type SpareRegistry interface {
 	Registry
 	// Spare reports whether the registry has the blob without reading it again from elsewhere, and whether it has little
-	// else to send.
-	Spare(ctx context.Context) (has, idle bool)
-}
-
-// PreloadRegistry is a SpareRegistry that keeps room for nodes whose Pods wait.
-type PreloadRegistry interface {
-	// SpareForPreload is Spare for a download that no Pod waits for.
-	SpareForPreload(ctx context.Context) (has, idle bool)
+	// else to send. isPreload means that no Pod waits: the registry keeps room for nodes whose Pods do.
+	Spare(ctx context.Context, isPreload bool) (has, idle bool)
 }
 
 // Storage stores the bytes of a blob on a node. It is safe for concurrent use.

@@ -215,17 +215,14 @@ func (b blobReader) ReportWrongBytes(ctx context.Context) error {
 }
 
 // Spare implements swarm.SpareRegistry.
-func (b blobReader) Spare(ctx context.Context) (has, idle bool) {
+func (b blobReader) Spare(ctx context.Context, isPreload bool) (has, idle bool) {
+	if isPreload {
+		return b.repo.Spare(ctx, b.desc.Digest, pullapi.ForPreload)
+	}
 	return b.repo.Spare(ctx, b.desc.Digest, pullapi.ForPod)
-}
-
-// SpareForPreload implements swarm.PreloadRegistry.
-func (b blobReader) SpareForPreload(ctx context.Context) (has, idle bool) {
-	return b.repo.Spare(ctx, b.desc.Digest, pullapi.ForPreload)
 }
 
 var (
 	_ swarm.CheckingRegistry = blobReader{}
-	_ swarm.PreloadRegistry  = blobReader{}
 	_ swarm.SpareRegistry    = blobReader{}
 )

@@ -17,7 +17,7 @@ import (
 // Lender is an image in another repository of the target's registry, whose layers spare Pack the
 // reading of the source. The caller has made sure that the source's login may read their files.
 type Lender struct {
-	Repository *Repository
+	Repository *registry.Repository
 	Image      *model.Image
 	// IsProven means that the caller has seen the image being made from the source. Otherwise Pack believes nothing
 	// about it: it reads the files there, compares them with the source's hashes, and computes all digests itself.
@@ -112,7 +112,7 @@ type lentLayer struct {
 
 // mount reports whether the target has taken blobs of the lender without an upload.
 func (p *packer) mount(ctx context.Context, from lentLayer, blobs ...digest.Digest) (mounted bool, err error) {
-	target, mounted := p.target.(*Repository)
+	target, mounted := p.target.(*registry.Repository)
 	for i := 0; mounted && err == nil && i < len(blobs); i++ {
 		mounted, err = target.MountBlob(ctx, blobs[i], from.Repository.Reference.Repository)
 	}

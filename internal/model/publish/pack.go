@@ -51,8 +51,6 @@ type PackConfig struct {
 	Target Registry
 	// Tag is the tag of the image. It is written last.
 	Tag string
-	// Previous are tags whose layers are reused even if they are not among the newest of the repository.
-	Previous []string
 	// Lenders are read instead of Source, as far as they have the same files.
 	Lenders Lenders
 	// Nearby opens a copy of the files, which all need a hash as their checksum. It may be nil. Source is
@@ -128,7 +126,6 @@ type packer struct {
 	layers       []model.Layer  // without digests until they are packed
 	groups       [][]model.File // the files of each layer
 	size         int64          // of all layers, in bytes
-	previous     []string       // see PackConfig
 	lenders      Lenders
 	nearby       OpenFunc // may be nil
 	inRepository *repositoryLayers
@@ -160,7 +157,7 @@ func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 	}
 	p := &packer{
 		source: cfg.Source, target: cfg.Target, log: cfg.Log, onProgress: cfg.Progress,
-		previous: cfg.Previous, lenders: cfg.Lenders, nearby: cfg.Nearby, uploads: cfg.Uploads.orOwn(),
+		lenders: cfg.Lenders, nearby: cfg.Nearby, uploads: cfg.Uploads.orOwn(),
 	}
 	if p.log == nil {
 		p.log = slog.New(slog.DiscardHandler)
@@ -320,7 +317,7 @@ func (p *packer) planLayers(ctx context.Context, cfg PackConfig) (err error) {
 // ignored: some layers may then be sent again. It returns an error only if the registry cannot be
 // reached.
 func (p *packer) readRepository(ctx context.Context, tag string) (err error) {
-	if p.inRepository, err = readRepositoryLayers(ctx, p.target, tag, p.groups, p.previous...); err == nil {
+	if p.inRepository, err = readRepositoryLayers(ctx, p.target, tag, p.groups); err == nil {
 		return nil
 	}
 	if ctx.Err() != nil {

@@ -42,11 +42,11 @@ type TagLister interface {
 	ListTags(ctx context.Context) ([]string, error)
 }
 
-// readRepositoryLayers reads the layers of the images with the given tag, the newest other tags, and the previous ones.
+// readRepositoryLayers reads the layers of the images with the given tag and the newest other tags.
 // It ignores images that do not exist or that Shoal did not pack. If the registry fails, it returns the error and the
 // layers that it has found so far. groups are the files of the planned layers: only layers that may be one of them are
 // kept, because 16 file tables of 100,000 files would take 300 MiB.
-func readRepositoryLayers(ctx context.Context, target TagLister, tag string, groups [][]model.File, previous ...string) (*repositoryLayers, error) {
+func readRepositoryLayers(ctx context.Context, target TagLister, tag string, groups [][]model.File) (*repositoryLayers, error) {
 	e := &repositoryLayers{target: target, byFirstPath: map[string][]model.Layer{}}
 	planned := make(map[string][]model.File, len(groups))
 	for _, files := range groups {
@@ -54,7 +54,7 @@ func readRepositoryLayers(ctx context.Context, target TagLister, tag string, gro
 	}
 	tags, err := target.ListTags(ctx)
 	seen := map[digest.Digest]bool{}
-	for _, name := range append(newestTags(tags, tag), previous...) {
+	for _, name := range newestTags(tags, tag) {
 		image, resolveErr := model.Resolve(ctx, target, name)
 		if ctx.Err() != nil {
 			return e, ctx.Err()

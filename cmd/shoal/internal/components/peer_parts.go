@@ -86,10 +86,9 @@ func (f *peerFlags) openStore(ctx context.Context, governor *yield.Governor) (*s
 	if f.previous, err = peer.TakeOverFolders(f.dir, f.previousDirs, f.Log); err != nil {
 		return nil, err
 	}
-	isUrgent, isAwaited := f.isDownloadUrgent, f.isAwaited
 	return store.Open(ctx, store.Config{
-		Dir: f.dir, Quota: int64(f.quota), KeepFree: free, PostponeDigests: &isUrgent, Logger: f.Log,
-		Pacer: governor, Awaited: &isAwaited, DigestsOnDemand: !f.alwaysHashLayers, HugePages: true,
+		Dir: f.dir, Quota: int64(f.quota), KeepFree: free, PostponeDigests: f.isDownloadUrgent, Logger: f.Log,
+		Pacer: governor, Awaited: f.isAwaited, DigestsOnDemand: !f.alwaysHashLayers, HugePages: true,
 		SyncFirst: f.kubeletDir == "", // Pods get their files from the peer, and other programs from the folder
 	})
 }
