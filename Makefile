@@ -90,12 +90,6 @@ test: ## run the tests that need only Go
 	@$(MAKE) --no-print-directory build
 	$(LESS_GC) $(WITH_SHOAL) SHOAL_QUICK=$(QUICK) $(GOTEST) -timeout 30m -p 4 -parallel 6 $(ARGS) ./cmd/shoal $(SLOW_PACKAGES) $(OTHER_PACKAGES)
 
-# The name of make test in release 0.0.1.
-.PHONY: unit
-unit:
-	@echo "make unit is now make test" >&2
-	@$(MAKE) --no-print-directory test
-
 # Fails if a command, flag, chart value, field, metric, reason or label of the last release's manual is gone without an upgrade step
 # in CHANGELOG.md, or if data that any release wrote does not open.
 .PHONY: compat

@@ -51,10 +51,10 @@ func newMetrics() *metrics {
 }
 
 func (m *metrics) register(r prometheus.Registerer) error {
-	for _, c := range append(m.aliases(),
+	for _, c := range []prometheus.Collector{
 		m.UpstreamBytes, m.manifestRequests, m.SentBytes, m.Requests, m.Fills, m.FillsEnded, m.Filling, m.staleTags, m.pinned,
 		m.PassedBytes, m.EvictedBytes, m.diskFailing, m.sharedRequests, m.sharedRead, m.sharedSent, m.spared(),
-	) {
+	} {
 		if err := r.Register(c); err != nil {
 			return err
 		}

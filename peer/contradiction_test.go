@@ -36,7 +36,7 @@ func TestContradiction(t *testing.T) {
 			n.restart(0)
 		},
 		"the full check": func(t *testing.T, n *node, _ model.Layer) {
-			if err := n.transfers.VerifyAll(wait.Context(t)); err != nil {
+			if err := n.verifyAll(wait.Context(t)); err != nil {
 				t.Fatal(err)
 			}
 		},

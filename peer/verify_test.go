@@ -131,7 +131,7 @@ func TestUnusedLayerIsVerified(t *testing.T) {
 	if err := os.Chtimes(damaged, time.Time{}, info.ModTime()); err != nil { // a failing disk does not update the time
 		t.Fatal(err)
 	}
-	if err := n.transfers.VerifyAll(wait.Context(t)); err != nil {
+	if err := n.verifyAll(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	r.Desire("v1")
@@ -157,7 +157,7 @@ func TestAwaitDamage(t *testing.T) {
 		t.Errorf("without damage: %v", err)
 	}
 	peertest.Flip(t, filepath.Join(n.tree("v1"), "weights", "a.safetensors"), 1_000_000)
-	if err := n.transfers.VerifyAll(wait.Context(t)); err != nil {
+	if err := n.verifyAll(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 	wait.Until(t, func() error {
@@ -287,4 +287,14 @@ func TestScrubAcrossRestarts(t *testing.T) {
 	}
 	resume(repair.ScrubState{Ended: time.Now().Add(-2 * time.Hour)})
 	n.awaitRepair("v1", files)
+}
+
+// verifyAll hashes everything in the node's store.
+func (n *node) verifyAll(ctx context.Context) error {
+	for _, blob := range n.cfg.Store.Blobs() {
+		if err := n.transfers.VerifyLayer(ctx, blob.Key); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -58,7 +58,7 @@ func TestTagNamesOneVersion(t *testing.T) {
 
 			two := push("2")
 			r.stop(r.Mirror)
-			r.start(r.Mirror, "--tag-ttl=1ns")
+			r.start(r.Mirror)
 			r.addNode()
 			r.stop(early)
 			r.start(early)
@@ -66,9 +66,7 @@ func TestTagNamesOneVersion(t *testing.T) {
 			send(two)
 			allHave(two)
 
-			r.stop(r.Mirror)
-			r.start(r.Mirror, "--tag-ttl=1h") // it remembers the second version
-			three := push("3")
+			three := push("3") // the mirror still remembers the second version
 			send(three)
 			allHave(three)
 		})

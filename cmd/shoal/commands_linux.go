@@ -12,7 +12,7 @@ import (
 func linuxCommands() []*cobra.Command {
 	return []*cobra.Command{
 		components.MirrorCommand(), components.TrackerCommand(), components.PeerCommand(), components.ControllerCommand(), components.RegistryCommand(),
-		memoryCommand(), demoCommand(), warmCommand(), residencyCommand(),
+		memoryCommand(), demoCommand(),
 		components.PackJobCommand(), components.PlaceholderCommand(), podendpoint.Command(), forwarder.Command(),
 	}
 }

@@ -37,7 +37,7 @@ func readDesired(file string, stdin io.Reader) (wire.Desired, error) {
 	return set, nil
 }
 
-// warnWithoutNodes names the models that say nothing about nodes. For release 0.0.1, that meant all nodes.
+// warnWithoutNodes names the models that say nothing about nodes. Users may expect all nodes to get them.
 func warnWithoutNodes(w io.Writer, set wire.Desired) {
 	for _, m := range set.Models {
 		if m.Nodes == nil && !m.AllNodes {

@@ -64,7 +64,6 @@ available to other processes.`,
 			if asJSON {
 				return json.NewEncoder(cmd.OutOrStdout()).Encode(map[string]any{
 					"inMemory": result.InMemory, "total": result.Total, "read": result.Read, "seconds": seconds, "stopped": result.Stopped,
-					residentKey: result.InMemory,
 				})
 			}
 			out := cmd.OutOrStdout()
@@ -101,7 +100,7 @@ func memoryShowCommand() *cobra.Command {
 			inMemory, total := memory.Sum(files)
 			if asJSON {
 				return json.NewEncoder(cmd.OutOrStdout()).Encode(map[string]any{
-					"inMemory": inMemory, "total": total, "files": withResident(files), residentKey: inMemory,
+					"inMemory": inMemory, "total": total, "files": files,
 				})
 			}
 			return printMemory(cmd.OutOrStdout(), files, inMemory, total)

@@ -50,10 +50,8 @@ const (
 // newestFormat is the last version of the format that was compared with containerd's source (2.4).
 const newestFormat = 4
 
-// ReadContainerd reads containerd's configuration, usually /etc/containerd/config.toml, and the files that it imports.
-func ReadContainerd(file string) (Containerd, error) { return ReadContainerdAt("", file) }
-
-// ReadContainerdAt is ReadContainerd for a node whose file system is mounted at root.
+// ReadContainerdAt reads containerd's configuration, usually /etc/containerd/config.toml, and the
+// files that it imports. root is where the node's file system is mounted, or "".
 func ReadContainerdAt(root, file string) (Containerd, error) {
 	c := Containerd{File: file}
 	files, err := readConfigFiles(nodeRoot(root), nil, []configFile{{name: file}})

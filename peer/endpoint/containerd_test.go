@@ -179,11 +179,11 @@ func TestVersionsReadOtherFolders(t *testing.T) {
 func TestCheckAnotherFolder(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "config.toml")
 	write(t, file, plainConfig)
-	c, err := endpoint.ReadContainerd(file)
+	c, err := endpoint.ReadContainerdAt("", file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if reads, say := c.Reads("/etc/certs.d"); reads || !strings.Contains(say, "reads "+certsDir+", not /etc/certs.d") {
+	if reads, say, _ := c.Check("/etc/certs.d", ""); reads || !strings.Contains(say, "reads "+certsDir+", not /etc/certs.d") {
 		t.Errorf("%t, %s", reads, say)
 	}
 	if _, _, err := c.Check("", "newest"); err == nil {

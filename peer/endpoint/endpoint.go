@@ -68,7 +68,7 @@ func New(cfg Config) (*Endpoint, error) {
 		}, []string{"kind", "status"}),
 		bytes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "shoal_endpoint_sent_bytes_total", Help: "Bytes of blobs that containerd received completely, from the node's disk or from the network while they arrived.",
-		}, []string{"from", "source"}),
+		}, []string{"from"}),
 		stalls: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "shoal_endpoint_stalls_total", Help: "Requests of containerd that made no progress, and were left to the registry.",
 		}),
@@ -222,7 +222,7 @@ func (e *Endpoint) serveBlob(w http.ResponseWriter, r *http.Request, ns string, 
 	if err != nil {
 		return err
 	}
-	e.bytes.WithLabelValues(from, sourceLabel(from)).Add(float64(sent))
+	e.bytes.WithLabelValues(from).Add(float64(sent))
 	e.log.Info("blob served", "digest", d, "registry", ns, "repository", t.Repository, "bytes", sent, "from", from)
 	return nil
 }

@@ -7,7 +7,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -276,26 +275,5 @@ func TestImpostor(t *testing.T) {
 	defer impostor.Close()
 	if _, _, _, err := get(t, containerd(t, newIdentity(t)), http.MethodGet, impostor.URL+"/v2/", ""); err == nil || asked.Load() {
 		t.Errorf("the other program got a request: %v", err)
-	}
-}
-
-// TestRemoveOthers: each start creates a new identity, and removes the earlier ones.
-func TestRemoveOthers(t *testing.T) {
-	dir := t.TempDir()
-	var last *endpoint.Identity
-	for range 3 {
-		id, err := endpoint.NewIdentity(dir, net.IPv6loopback)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := id.RemoveOthers(); err != nil {
-			t.Fatal(err)
-		}
-		if last != nil {
-			if _, err := os.Stat(last.Key); err == nil {
-				t.Error("the earlier identity still exists")
-			}
-		}
-		last = id
 	}
 }

@@ -28,23 +28,21 @@ type Identity struct {
 }
 
 const (
-	// identityPrefix begins the names of the folders of identities. It differs from that of releases 0.0.1 and
-	// 0.1.0: after a rollback, they would delete files that blocks of other registries name, and so stop their pulls.
+	// identityPrefix begins the names of the folders of identities. Releases 0.0.1 and 0.1.0
+	// have left folders with oldIdentityPrefix.
 	identityPrefix    = "keys-"
 	oldIdentityPrefix = "tls-"
 )
 
 // CreateIdentity creates an identity for an endpoint at the addresses. It has no files: Watch writes them where they
 // are needed.
-func CreateIdentity(ips ...net.IP) (*Identity, error) { return newIdentity(identityPrefix, ips...) }
-
-func newIdentity(prefix string, ips ...net.IP) (*Identity, error) {
+func CreateIdentity(ips ...net.IP) (*Identity, error) {
 	local, err := certs.NewLocal("shoal endpoint", "containerd", ips...)
 	if err != nil {
 		return nil, fmt.Errorf("identity of the endpoint: %w", err)
 	}
 	return &Identity{
-		name: prefix + strings.ToLower(rand.Text()[:12]), server: local.Server,
+		name: identityPrefix + strings.ToLower(rand.Text()[:12]), server: local.Server,
 		ca: string(local.CA), cert: string(local.Cert), key: string(local.Key),
 	}, nil
 }

@@ -228,8 +228,8 @@ func TestWatch(t *testing.T) {
 				t.Errorf("%s: %v, %v", what, families, err)
 			}
 			all := filesIn(t, root)
-			if problem, _ := w.Problem(); !slices.Equal(all.blocks(), blocks) || (problem == "") != (configured == 1) {
-				t.Fatalf("%s: blocks in %q, problem %q", what, all.blocks(), problem)
+			if problems := w.Problems(); !slices.Equal(all.blocks(), blocks) || (len(problems) == 0) != (configured == 1) {
+				t.Fatalf("%s: blocks in %q, problems %v", what, all.blocks(), problems)
 			}
 			return all
 		}

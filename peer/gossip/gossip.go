@@ -146,7 +146,7 @@ func (g *Gossip) registerMetrics() error {
 	peers := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "shoal_gossip_peers", Help: "Live peers that gossip knows, this one included.",
 	}, func() float64 { return float64(len(g.Peers())) })
-	return errors.Join(g.cfg.Registerer.Register(peers), g.cfg.Registerer.Register(membersAlias(peers)))
+	return g.cfg.Registerer.Register(peers)
 }
 
 func (g *Gossip) zone() string { return cmp.Or(g.cfg.Zone, g.cfg.DefaultZone()) }

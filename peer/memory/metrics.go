@@ -16,7 +16,6 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- inMemoryDesc
 	ch <- sizeDesc
 	ch <- readDesc
-	describeAliases(ch)
 }
 
 // Collect implements prometheus.Collector. Versions of a model can have the same name, and are added up.
@@ -33,6 +32,5 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(inMemoryDesc, prometheus.GaugeValue, float64(s.InMemory), name)
 		ch <- prometheus.MustNewConstMetric(sizeDesc, prometheus.GaugeValue, float64(s.Total), name)
 		ch <- prometheus.MustNewConstMetric(readDesc, prometheus.CounterValue, float64(s.Read), name)
-		collectAliases(ch, name, s)
 	}
 }

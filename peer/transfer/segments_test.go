@@ -8,11 +8,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -245,36 +242,4 @@ func TestMirrorThatLies(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-// TestMirrorOfFirstRelease: its segments have 16 MiB. In a blob of 20 MiB, its second segment has the length that
-// today's second one has, but other bytes.
-func TestMirrorOfFirstRelease(t *testing.T) {
-	const length, size = 16 << 20, 20 << 20
-	content := make([]byte, size)
-	storetest.Fill(content, 1)
-	var asked atomic.Int32
-	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		if !strings.Contains(req.URL.Path, "/_shoal/segments/") {
-			http.ServeContent(w, req, "", time.Time{}, bytes.NewReader(content))
-			return
-		}
-		asked.Add(1)
-		from, _ := strconv.Atoi(req.URL.Query().Get("from"))
-		var hasher model.PieceHasher
-		hasher.Write(content[min(size, from*length):min(size, (from+1)*length)])
-		hashes, root := hasher.Sum()
-		raw, _ := model.SegmentList{Size: size, From: from, Segments: []model.Segment{{Root: root, Hashes: hashes}}}.MarshalJSON()
-		w.Write(regexp.MustCompile(`"length":\d+,`).ReplaceAll(raw, nil))
-	}))
-	t.Cleanup(web.Close)
-	n := newNode(peertest.NewRegion(t), func(c *Config) {
-		c.Registries = &Registries{Mirrors: []string{strings.TrimPrefix(web.URL, "http://")}}
-	})
-	layer := n.mustOpen(t, Request{Spec: RawBlob(digest.FromBytes(content), size), Reference: "registry.example.com/a:b"})
-	t.Cleanup(layer.Close)
-	mustWait(t, layer)
-	if asked.Load() != 1 {
-		t.Errorf("the node has asked for segments %d times, although the first answer did not fit", asked.Load())
-	}
 }

@@ -73,16 +73,6 @@ func (l *Layer) VerifyChanged(ctx context.Context) error {
 	return cmp.Or(err, l.Err())
 }
 
-// VerifyAll calls VerifyLayer for everything in the store, one layer after another.
-func (m *Manager) VerifyAll(ctx context.Context) error {
-	for _, blob := range m.cfg.Store.Blobs() {
-		if err := m.VerifyLayer(ctx, blob.Key); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // VerifyLayer hashes a layer with store.Blob.Scrub. Wrong pieces are fetched again: at once if the layer has a transfer, or
 // else when a model needs it next. A wrong sha256 ends the transfer with an error. VerifyLayer logs why a layer
 // cannot be verified, and returns an error only if ctx has ended.

@@ -288,9 +288,6 @@ func (g *Governor) Upload() *rate.Limiter { return g.limiters[upload] }
 // the limiter's if ctx would end during the wait.
 func (g *Governor) WaitDownload(ctx context.Context, n int) error { return g.wait(ctx, download, n) }
 
-// WaitUpload is WaitDownload for bytes that are sent.
-func (g *Governor) WaitUpload(ctx context.Context, n int) error { return g.wait(ctx, upload, n) }
-
 // WaitBackground waits until n bytes may be read or written for work that nobody waits for, such as hashing files, or
 // loading them into the page cache. This work pauses also while a Pod waits for a transfer.
 func (g *Governor) WaitBackground(ctx context.Context, n int) error {

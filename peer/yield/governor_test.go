@@ -258,7 +258,7 @@ func TestWait(t *testing.T) {
 		if n := g.moved(); n[download] != 9*mib || n[upload] != 0 {
 			t.Errorf("counted %v", n)
 		}
-		if err := g.WaitUpload(t.Context(), 1<<30); err != nil || time.Since(began) > 4*time.Second+10*time.Millisecond {
+		if err := g.wait(t.Context(), upload, 1<<30); err != nil || time.Since(began) > 4*time.Second+10*time.Millisecond {
 			t.Errorf("no limit, and it took %v: %v", time.Since(began), err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())

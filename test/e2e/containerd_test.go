@@ -207,7 +207,7 @@ func TestContainerd(t *testing.T) {
 			t.Errorf("%.3f copies left the registry", copies)
 		}
 		for _, n := range c.Nodes {
-			if served := r.metric(n, `shoal_endpoint_sent_bytes_total{from="network",source="swarm"}`); served == "0" {
+			if served := r.metric(n, `shoal_endpoint_sent_bytes_total{from="network"}`); served == "0" {
 				t.Errorf("containerd on %s got nothing from its agent", n.Name)
 			}
 		}
@@ -396,7 +396,7 @@ func TestPrivateImages(t *testing.T) {
 		if ended := run(t, client, pod, true); ended.Status.Phase != corev1.PodSucceeded {
 			t.Fatalf("with the secret the Pod ended as %s\n%s", ended.Status.Phase, describe(client, pod))
 		}
-		if served := r.metric(n, `shoal_endpoint_sent_bytes_total{from="network",source="swarm"}`); served != "0" {
+		if served := r.metric(n, `shoal_endpoint_sent_bytes_total{from="network"}`); served != "0" {
 			t.Errorf("the agent on %s gave containerd %s bytes, and nobody could tell whether it may have them", n.Name, served)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/source/folder"
 	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 )
@@ -29,7 +30,7 @@ const liarsHost = "liars.example.com"
 // got the snapshot with that name, the Pods of the sample would read its files.
 type liars struct {
 	t            *testing.T
-	repo         *publish.Repository
+	repo         *registry.Repository
 	dir          string
 	victim       digest.Digest
 	honest, evil model.Layer
@@ -38,7 +39,7 @@ type liars struct {
 func newLiars(t *testing.T, s *sample) *liars {
 	t.Helper()
 	server := s.registry(t, liarsHost, registryserver.Config{})
-	repo, err := publish.OpenRepository(server.Addr().String()+"/liar", publish.RepositoryConfig{PlainHTTP: true})
+	repo, err := registry.Open(server.Addr().String()+"/liar", registry.Config{PlainHTTP: true})
 	must(t, err)
 	t.Cleanup(repo.Close)
 	l := &liars{t: t, repo: repo, dir: s.registryDir[liarsHost]}

@@ -175,7 +175,7 @@ func TestTokens(t *testing.T) {
 		if ended := run(t, client, pod, true); ended.Status.Phase != corev1.PodSucceeded {
 			t.Fatalf("with the secret the Pod ended as %s\n%s", ended.Status.Phase, describe(client, pod))
 		}
-		for _, line := range []string{`shoal_endpoint_requests_total{kind="manifest",status="200"}`, `shoal_endpoint_requests_total{kind="manifest",status="401"}`, `shoal_endpoint_sent_bytes_total{from="network",source="swarm"}`} {
+		for _, line := range []string{`shoal_endpoint_requests_total{kind="manifest",status="200"}`, `shoal_endpoint_requests_total{kind="manifest",status="401"}`, `shoal_endpoint_sent_bytes_total{from="network"}`} {
 			if r.metric(n, line) == "0" {
 				t.Errorf("%s is 0", line)
 			}

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/source/folder"
 	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 )
@@ -21,9 +22,9 @@ func Example() {
 		panic(err)
 	}
 
-	staging := orPanic(publish.OpenRepository(host+"/staging/tiny", publish.RepositoryConfig{PlainHTTP: true}))
+	staging := orPanic(registry.Open(host+"/staging/tiny", registry.Config{PlainHTTP: true}))
 	defer staging.Close()
-	production := orPanic(publish.OpenRepository(host+"/production/tiny", publish.RepositoryConfig{PlainHTTP: true}))
+	production := orPanic(registry.Open(host+"/production/tiny", registry.Config{PlainHTTP: true}))
 	defer production.Close()
 
 	source := orPanic(folder.Open(dir, folder.Config{}))

@@ -107,16 +107,6 @@ func (r *requests) setEndpoint(endpoint string) error {
 // isIP reports whether the endpoint is an IP address. An IP address cannot be prefixed with a bucket's name.
 func (r *requests) isIP() bool { return r.endpoint != nil && net.ParseIP(r.endpoint.Hostname()) != nil }
 
-// FromURL returns the source for s3://bucket/path, as NewFromEnv does.
-func FromURL(name string, objects bucket.Config) (*bucket.Source, error) {
-	var err error
-	objects.Bucket, objects.Path, err = bucket.ParseURL("s3", name)
-	if err != nil {
-		return nil, err
-	}
-	return NewFromEnv(context.Background(), Config{Config: objects})
-}
-
 // NewFromEnv is New with the settings of Amazon's tools: AWS_ENDPOINT_URL_S3 or AWS_ENDPOINT_URL,
 // AWS_REGION or AWS_DEFAULT_REGION, AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN.
 // Without an access key, it uses the SDK's profiles and roles. A public bucket needs none of them.

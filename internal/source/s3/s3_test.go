@@ -253,7 +253,7 @@ func TestOverFaults(t *testing.T) { suite.OverFaults(t) }
 
 func TestChange(t *testing.T) { suite.Change(t) }
 
-func TestFromURL(t *testing.T) {
+func TestNewFromEnv(t *testing.T) {
 	b := newBed(t, func(c *s3test.Config) { c.Public = []string{"open"} })
 	b.put(map[string]string{"f": "hello"})
 	b.Put("open", "f", s3test.Bytes([]byte("hello")))
@@ -268,12 +268,16 @@ func TestFromURL(t *testing.T) {
 		"one that is open":     {"s3://open", []string{"", "", ""}, ""},
 		"one that is not open": {"s3://models/m/v1", []string{"", "", ""}, "no credentials were given"},
 		"half a key":           {"s3://models/m/v1", []string{"ak", "", ""}, "AWS_SECRET_ACCESS_KEY is not"},
-		"no bucket":            {"s3:///x", []string{"", "", ""}, "s3://bucket/path"},
 	} {
 		for i, name := range []string{keyID, keySecret, keyToken} {
 			t.Setenv(name, tc.env[i])
 		}
-		s, err := FromURL(tc.url, bucket.Config{Options: remote.Options{Retry: retry.Policy{Tries: 1}}})
+		objects := bucket.Config{Options: remote.Options{Retry: retry.Policy{Tries: 1}}}
+		var err error
+		if objects.Bucket, objects.Path, err = bucket.ParseURL("s3", tc.url); err != nil {
+			t.Fatal(err)
+		}
+		s, err := NewFromEnv(t.Context(), Config{Config: objects})
 		got := ""
 		if err == nil {
 			got, err = buckettest.ListAndRead(t, s, "f", 0)

@@ -1,7 +1,6 @@
 package nodereport
 
 import (
-	"errors"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -74,9 +73,9 @@ func NewCollector(transfers *transfer.Manager, sample func() Sample) *Collector 
 	}
 }
 
-// Register registers the metrics, also under their earlier names.
+// Register registers the metrics.
 func (c *Collector) Register(r prometheus.Registerer) error {
-	return errors.Join(r.Register(c), r.Register(c.originAlias()))
+	return r.Register(c)
 }
 
 // Describe implements prometheus.Collector.

@@ -128,6 +128,5 @@ func PackJobCommand() *cobra.Command {
 	fl.StringVar(&pod.State, "state", "", "folder for the state from which the next Pod continues")
 	fl.StringVar(&pod.Token, "token", "", "file with the ServiceAccount token for the hub")
 	fl.BoolVar(&d.Verbose, "verbose", false, "also log single requests and the messages of libraries")
-	registerPackJobAliases(fl)
 	return cmd
 }

@@ -40,7 +40,6 @@ type mirrorFlags struct {
 	parallel  int
 	reach     []string
 	shared    sharedFlags
-	old       mirrorAliases
 }
 
 // MirrorCommand returns shoal mirror.
@@ -92,16 +91,10 @@ Objects are easier to write in the file of --config:
 	fl.StringArrayVar(&f.reach, "reach", nil, cli.ReachHelp)
 	f.shared.register(fl)
 	f.Register(cmd, "127.0.0.1:7071")
-	f.old.register(fl)
 	return cmd
 }
 
 func runMirror(ctx context.Context, f *mirrorFlags) (err error) {
-	inFiles, err := f.old.upstreams()
-	if err != nil {
-		return err
-	}
-	f.upstreams = append(f.upstreams, inFiles...)
 	servesNodes := len(f.upstreams) > 0 || f.tracker != ""
 	if f.dir == "" || !servesNodes && !f.shared.enabled {
 		return errors.New("--dir is needed, and --tracker or --upstream: they say which registries the mirror can read. " +
@@ -186,7 +179,7 @@ func (f *mirrorFlags) bindPorts(ctx context.Context, m *mirror.Mirror, servesNod
 
 func (f *mirrorFlags) mirrorConfig(registries *upstreams.Opener) (cfg mirror.Config, err error) {
 	cfg = mirror.Config{
-		Dir: f.dir, Quota: int64(f.quota), Parallel: f.parallel, TagTTL: f.old.tagTTL,
+		Dir: f.dir, Quota: int64(f.quota), Parallel: f.parallel,
 		Reach: registries.Addresses(), ACR: registries.ReplicaCredentials, ECR: new(cloud.AWS).ECRLogin,
 		SharedEndpoint: f.shared.config(f.Slack), Identify: f.Identify(), Version: cli.ThisRelease().Version, Registerer: f.Metrics, Logger: f.Log,
 	}

@@ -44,7 +44,6 @@ type peerFlags struct {
 	gossip           gossipFlags
 	yield            yieldFlags
 	endpoint         endpointFlags
-	warm             bool // see aliases.go
 
 	settings *certs.SettingsFollower // nil without --issuer
 	previous *peer.PreviousFolders
@@ -82,7 +81,6 @@ This needs root and CAP_SYS_ADMIN.`,
 		Example: "  shoal peer --dir /var/lib/shoal --listen 10.0.0.7:7072 --tracker https://tracker:7070 --mirror https://mirror:7071 --certs /etc/shoal/certs",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			f.applyAliases(cmd.Flags())
 			return runPeer(cmd.Context(), &f)
 		},
 	}
@@ -117,7 +115,6 @@ This needs root and CAP_SYS_ADMIN.`,
 	fl.BoolVar(&f.alwaysHashLayers, "always-hash-layers", false,
 		"check the sha256 of each layer of a model after its download, not only for containerd and --scrub")
 	f.Register(cmd, "127.0.0.1:7072")
-	f.registerAliases(fl)
 	cmd.AddCommand(checkCommand(), peerUninstallCommand(), peerBindCommand(), probeCommand())
 	return cmd
 }

@@ -45,7 +45,7 @@ func probeCommand() *cobra.Command {
 			roots.AppendCertsFromPEM([]byte(os.Getenv(doctor.ExtraCAsVariable)))
 			outside := egress.Follow(&http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}})
 			f.Client = &http.Client{Transport: egress.Transport{Base: outside}}
-			scratch, _ := nodeprobe.OpenScratch(nodeprobe.ScratchDir) // nil if an earlier release has created the Pod
+			scratch, _ := nodeprobe.OpenScratch(nodeprobe.ScratchDir) // nil if the Pod lacks that volume
 			defer scratch.Close()
 			// After this, absolute symbolic links lead where they do on the node.
 			if err := errors.Join(unix.Chroot(f.root), os.Chdir("/")); err != nil {

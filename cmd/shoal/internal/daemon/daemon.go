@@ -103,6 +103,9 @@ precedence over the environment, and the environment over the file. After SIGTER
 
 // Prepare reads the settings that are not on the command line, and creates Log and Metrics.
 func (d *Daemon) Prepare(cmd *cobra.Command) error {
+	if err := refuseRetiredVariables(d.Name, os.LookupEnv); err != nil {
+		return err
+	}
 	if err := readSettings(cmd.Flags(), os.LookupEnv); err != nil {
 		return err
 	}
@@ -112,7 +115,6 @@ func (d *Daemon) Prepare(cmd *cobra.Command) error {
 	}
 	lines := slog.NewJSONHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})
 	d.Log = slog.New(calmStop{lines, cmd.Context()}).With("component", d.Name)
-	logAliases(d.Log, cmd.Flags())
 	d.Metrics = prometheus.NewRegistry()
 	d.Metrics.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return d.readSlack()

@@ -40,7 +40,7 @@ func (d *demo) report(v1, v2 *version) error {
 		return err
 	}
 	if d.cfg.JSON {
-		if err := json.NewEncoder(d.cfg.Out).Encode(withAliases(r)); err != nil {
+		if err := json.NewEncoder(d.cfg.Out).Encode(r); err != nil {
 			return err
 		}
 	}

@@ -39,7 +39,7 @@ func (c *Client) requestRefresh(ctx context.Context, what string, undo bool, out
 		return err
 	}
 	request := rand.Text()
-	if undo { // a hub of release 0.4.0 lists no earlier image, and would take this request for a refresh
+	if undo {
 		request = v1alpha1.UndoPrefix + request
 		all = slices.DeleteFunc(all, func(d *v1alpha1.ModelDistribution) bool { return len(d.Status.Earlier) == 0 })
 		if len(all) == 0 {

@@ -72,7 +72,7 @@ func (f *facts) ownLinks() map[string]int64 {
 	links := map[string]int64{}
 	for _, c := range f.fleet.value.Clusters {
 		for _, n := range c.Nodes {
-			if c.Own && !n.Silent && n.Disk.WriteCache > 0 { // earlier releases report no speeds
+			if c.Own && !n.Silent && n.Disk.WriteCache > 0 { // otherwise it has reported no speeds
 				links[n.Name] = n.Disk.LinkRate
 			}
 		}

@@ -24,7 +24,7 @@ func judgePace(r *Report, nodes map[string]nodespeed.Speeds, size int64) {
 	var slow, fast, unknown []string
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		switch s := nodes[name]; {
-		case s.WriteCache <= 0: // an earlier release
+		case s.WriteCache <= 0: // the node has reported no speeds
 		case s.WriteRate <= 0:
 			unknown = append(unknown, name)
 		case s.WriteRate < cmp.Or(s.LinkRate, usualLink):

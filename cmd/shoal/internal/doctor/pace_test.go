@@ -19,13 +19,13 @@ func TestPace(t *testing.T) {
 		speeds nodespeed.Speeds
 		want   string
 	}{
-		"slow disk":          {speeds(125, 3125, 40), "link carries 3125 MB/s. About 40GiB can wait in memory, so a model of 140GiB needs the disk for about 14m18s"},
-		"much memory":        {speeds(125, 3125, 150), "enough for a model of 140GiB"},
-		"unknown link":       {speeds(125, 0, 40), "probably sets the pace of large models. n1 writes about 125 MB/s, and its link reports no speed; 1.0 Gbit/s"},
-		"slow link":          {speeds(250, 125, 40), "n1: the disk keeps up"},
-		"fast disk":          {speeds(2000, 0, 40), "n1: the disk keeps up"},
-		"unknown disk":       {speeds(0, 3125, 40), "not known; it matters for models of more than about 40GiB"},
-		"an earlier release": {speeds(0, 0, 0), "each node has room"},
+		"slow disk":    {speeds(125, 3125, 40), "link carries 3125 MB/s. About 40GiB can wait in memory, so a model of 140GiB needs the disk for about 14m18s"},
+		"much memory":  {speeds(125, 3125, 150), "enough for a model of 140GiB"},
+		"unknown link": {speeds(125, 0, 40), "probably sets the pace of large models. n1 writes about 125 MB/s, and its link reports no speed; 1.0 Gbit/s"},
+		"slow link":    {speeds(250, 125, 40), "n1: the disk keeps up"},
+		"fast disk":    {speeds(2000, 0, 40), "n1: the disk keeps up"},
+		"unknown disk": {speeds(0, 3125, 40), "not known; it matters for models of more than about 40GiB"},
+		"no speeds":    {speeds(0, 0, 0), "each node has room"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg, f := &Config{ModelSize: 140 << 30}, healthy(t)

@@ -33,7 +33,7 @@ const identityAnnotation = clusters.IdentityAnnotation
 // tokenLifeAnnotation of a Secret is the Description.TokenLife that the administrator has given.
 const tokenLifeAnnotation = "shoal.dev/token-life"
 
-// engineLabel of the controller's Deployment says how the hub reaches its clusters. Earlier releases do not have it.
+// engineLabel of the controller's Deployment says how the hub reaches its clusters.
 const engineLabel, directEngine = "shoal.dev/engine", "direct"
 
 // Hub is the cluster with the hub, accessed by an administrator.
@@ -41,7 +41,7 @@ type Hub struct {
 	client    kubernetes.Interface
 	namespace string
 	id        string
-	engine    string // "": an earlier release, which renews no tokens
+	engine    string // "": not known, so the hub may renew no tokens
 }
 
 // NewHub connects to the cluster with the hub. namespace is the namespace of Shoal there.

@@ -37,8 +37,8 @@ type token struct {
 	ca []byte
 }
 
-// tokenLife returns how long the tokens of a cluster are valid. It returns 0 if the hub could not renew them, because it
-// or the cluster has an earlier release.
+// tokenLife returns how long the tokens of a cluster are valid. It returns 0 unless the
+// hub can certainly renew them.
 func (h *Hub) tokenLife(ctx context.Context, c *Cluster, wanted time.Duration) (time.Duration, error) {
 	if wanted = cmp.Or(wanted, DefaultTokenLife); wanted < minTokenLife || wanted > maxTokenLife {
 		return 0, fmt.Errorf("a token cannot be valid for %s: give between 10m and 720h", wanted)

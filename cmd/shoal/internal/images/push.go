@@ -37,7 +37,6 @@ func pushCommand() *cobra.Command {
 		to         registryFlags
 		from       sourceFlags
 		state      string
-		previous   []string
 		parallel   int
 		sending    publish.UploadConfig
 		incomplete bool
@@ -90,7 +89,7 @@ func pushCommand() *cobra.Command {
 			}
 			res, err := publish.Pack(cmd.Context(), publish.PackConfig{
 				Source: src.files, Files: files, Rules: from.files.Rules,
-				Target: repo, Tag: repo.Reference.Reference, AllowIncomplete: incomplete, Previous: previous,
+				Target: repo, Tag: repo.Reference.Reference, AllowIncomplete: incomplete,
 				StateDir: filepath.Join(state, "pack"), Parallel: parallel, Uploads: publish.NewUploads(sending),
 				Progress: t.progress, Log: t.log,
 			})
@@ -110,7 +109,6 @@ func pushCommand() *cobra.Command {
 	cmd.Flags().IntVar((*int)(&from.files.Rules), "packing-rules", 0,
 		"version of the rules that choose files and layers, to get the digest of an earlier release (0: the newest)")
 	cli.RegisterUploadFlags(cmd.Flags(), &sending)
-	registerPrevious(cmd, &previous)
 	return cmd
 }
 

@@ -41,7 +41,7 @@ func readModel(hub clientcache.Hub, cache, name string) (*model, error) {
 	}
 	m.Card = readCard(m.folder)
 	text, err := os.ReadFile(filepath.Join(cache, hub.Listing(name, m.Commit)))
-	if errors.Is(err, fs.ErrNotExist) { // an earlier peer writes none for ModelScope
+	if errors.Is(err, fs.ErrNotExist) { // a stored cache of ModelScope may have none
 		return m, nil
 	}
 	if err != nil {

@@ -86,11 +86,7 @@ func (n *nodes) args(root string) []string {
 	for _, dir := range n.previous {
 		args = append(args, "--previous-dir="+root+dir)
 	}
-	switch {
-	case n.hosts == "":
-	case n.hostRoot == "": // peers of earlier releases
-		args = append(args, "--containerd-config="+root+n.hosts)
-	default:
+	if n.hosts != "" {
 		args = append(args, "--containerd-config="+n.hosts, "--host-root="+cmp.Or(root, n.hostRoot))
 		if n.toml != "" {
 			args = append(args, "--containerd-toml="+n.toml)

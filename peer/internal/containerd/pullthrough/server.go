@@ -83,7 +83,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.life, s.endLife = context.WithCancel(context.Background())
 	if cfg.Registerer != nil {
-		if err := errors.Join(cfg.Registerer.Register(s.released), cfg.Registerer.Register(s.settledAlias())); err != nil {
+		if err := cfg.Registerer.Register(s.released); err != nil {
 			return nil, err
 		}
 	}
