@@ -3,7 +3,7 @@
 // rolled back would take files that it does not understand for damaged ones, and delete them.
 //
 // A version is the number in the key "version" of a JSON object. This rule never changes. A release
-// raises a version only if earlier releases would misread its data. docs/upgrade.md lists all formats.
+// raises a version only if earlier releases would misread its data. docs/stored-data.md lists all formats.
 package format
 
 import (
