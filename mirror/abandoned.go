@@ -25,8 +25,8 @@ type prefetched struct {
 type prefetchedLayers struct {
 	layers map[digest.Digest]bool
 	last   time.Time // of a prefetch, or when the model was unfinished
-	// listed means that the model has been among the unfinished ones. Controllers of earlier releases name none, so
-	// nothing shows whether their packings go on.
+	// listed means that the model has been among the unfinished ones. Otherwise nothing shows
+	// whether its packing goes on.
 	listed bool
 }
 

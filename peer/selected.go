@@ -117,7 +117,7 @@ func (s *selector) update(ctx context.Context, recheck bool) {
 	var problems []string
 	switch {
 	case !s.answered && !waits:
-		problems = append(problems, "the tracker does not say which models match: it is away, or of an earlier release")
+		problems = append(problems, "the tracker does not say which models match: it is away")
 	case spec.LacksCommit() && age > basePatience:
 		problems = append(problems, "the Pod has not mounted a volume with the huggingFaceName "+spec.BaseNames()[0])
 	case s.surplus > 0:

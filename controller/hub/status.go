@@ -191,8 +191,7 @@ func describeCluster(c observedCluster, s *v1alpha1.ClusterStatus) {
 	}
 }
 
-// predecessorMessage says why a cluster cannot get its ModelReplica yet. Members of earlier releases keep the deleted one
-// for as long as Pods use it, and name these Pods.
+// predecessorMessage says why a cluster cannot get its ModelReplica yet.
 func predecessorMessage(c observedCluster) string {
 	message := "an earlier ModelReplica with this name has to go first"
 	if ready := c.condition(shoalv1alpha1.ConditionReady); c.replicaEnds() && ready.Status == metav1.ConditionFalse {

@@ -49,7 +49,7 @@ func (p *Packer) packOnce(
 		return nil, err
 	}
 	defer repo.Close()
-	rules := publish.RulesToRecord(cfg.Source, t.Rules) // clusters with an earlier release share too
+	rules := publish.RulesToRecord(cfg.Source, t.Rules)
 	content := fmt.Sprint(rules, " ", progress.current().Revision, " ", sources.Revision(nil, cfg.Files))
 	board := fleetregistry.Board{Repo: repo, Author: t.To.Reference(), Content: content}
 	packed, err := p.packPublic(ctx, board, cfg, progress)

@@ -43,7 +43,7 @@ const (
 	accountAnnotation = "shoal.dev/pack-account"
 	// repositoryAnnotation of the ConfigMap is the repository of the built-in registry into which the Pod packs, or "".
 	repositoryAnnotation = "shoal.dev/pack-repository"
-	// tagAnnotation of the ConfigMap is the version that the Pod may write there. Earlier releases wrote none.
+	// tagAnnotation of the ConfigMap is the version that the Pod may write there.
 	tagAnnotation = "shoal.dev/pack-tag"
 	// taskAnnotation of the Pod is its jobTask. The Pod reads it from a file.
 	taskAnnotation = "shoal.dev/pack-task"

@@ -112,9 +112,6 @@ func readTask(file string) (task jobTask, to registries.Location, err error) {
 	if err := disk.ReadJSON(file, &task); err != nil {
 		return task, to, fmt.Errorf("read the task: %w", err)
 	}
-	if task.URL == "" { // release 0.0.1 let the Pod write to the API server instead
-		return task, to, errors.New("the task does not say where the hub is: run the same release in the controller and in its Jobs")
-	}
 	locations := registries.Locations(&task.Spec)
 	if len(locations) != 1 {
 		return task, to, fmt.Errorf("the task names %d registries, want one", len(locations))

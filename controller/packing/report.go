@@ -16,17 +16,16 @@ import (
 // jobReport is what a packing Job reports to the hub.
 type jobReport struct {
 	// Revision is the revision of the source, "" until it is known.
-	Revision    string `json:"revision,omitempty"`
-	DoneBytes   int64  `json:"doneBytes"`
-	ReusedBytes int64  `json:"reusedBytes"`
-	TotalBytes  int64  `json:"totalBytes"`
-	ReadBytes   int64  `json:"readBytes,omitempty"` // what this Pod has read from the source
-	Warnings    string `json:"warnings,omitempty"`
-	Layers      string `json:"layers,omitempty"` // see Progress
-	Table       string `json:"table,omitempty"`  // the same
-	Pause       string `json:"pause,omitempty"`  // the same
-	// Flow is zero in the reports of earlier releases.
-	Flow flowmeter.Flow `json:"flow,omitzero"`
+	Revision    string         `json:"revision,omitempty"`
+	DoneBytes   int64          `json:"doneBytes"`
+	ReusedBytes int64          `json:"reusedBytes"`
+	TotalBytes  int64          `json:"totalBytes"`
+	ReadBytes   int64          `json:"readBytes,omitempty"` // what this Pod has read from the source
+	Warnings    string         `json:"warnings,omitempty"`
+	Layers      string         `json:"layers,omitempty"` // see Progress
+	Table       string         `json:"table,omitempty"`  // the same
+	Pause       string         `json:"pause,omitempty"`  // the same
+	Flow        flowmeter.Flow `json:"flow,omitzero"`
 	// Digest, ImageBytes, Rules, LeftOut and Verified describe the image. They are set when the packing has succeeded.
 	Digest     string      `json:"digest,omitempty"`
 	ImageBytes int64       `json:"imageBytes,omitempty"`

@@ -81,7 +81,7 @@ func (c *Client) open(ctx context.Context, read SecretReader, namespace string, 
 
 // connect opens a location whose Secret is in namespace. If read is nil, it uses no login.
 func (c *Client) connect(ctx context.Context, read SecretReader, namespace string, l Location) (*registry.Repository, error) {
-	if l.Host == "" { // the CRD of release 0.1.0 has dropped the earlier name of the field
+	if l.Host == "" { // a CRD without the earlier name of the field has dropped it
 		return nil, errors.New("a registry has no address: give it as spec.targets.registries[].host")
 	}
 	// Few retries: the caller retries the whole operation, resumes where it stopped, and may choose another registry.

@@ -99,8 +99,7 @@ func IsUploadKey(key string) bool {
 	return key != "" && !strings.HasPrefix(key, signingPrefix) && !strings.HasPrefix(key, readingPrefix)
 }
 
-// SigningGrant returns the Grant of a login that adds signatures to the image d. Its Tag is that of no version, so a
-// registry of an earlier release, which ignores Signs, lets it replace none.
+// SigningGrant returns the Grant of a login that adds signatures to the image d. Its Tag is that of no version.
 func SigningGrant(repository string, d digest.Digest) Grant {
 	return Grant{Repository: repository, Tag: sigformat.Tag(d), Signs: d}
 }
@@ -109,8 +108,7 @@ func SigningGrant(repository string, d digest.Digest) Grant {
 type Grant struct {
 	// Repository is the only one that the login may read and write.
 	Repository string `json:"repository"`
-	// Tag is the only version whose tags and reservation the login may change. Hubs of earlier releases send none.
-	// Such a login may add tags, and replace none.
+	// Tag is the only version whose tags and reservation the login may change.
 	Tag string `json:"tag,omitempty"`
 	// Signs is set if the login may only add signatures to this image.
 	Signs digest.Digest `json:"signs,omitempty"`

@@ -56,7 +56,7 @@ func (c *Client) Status(ctx context.Context) (status Status, err error) {
 	return status, err
 }
 
-// Images asks the registry for Images.Names. A registry of an earlier release answers with an error.
+// Images asks the registry for Images.Names.
 func (c *Client) Images(ctx context.Context) ([]string, error) {
 	var images Images
 	err := c.getJSON(ctx, ImagesPath, &images)

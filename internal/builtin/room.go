@@ -40,7 +40,7 @@ type Share struct {
 	Bytes  int64 `json:"bytes"`
 }
 
-// AskForRoom returns the registry's answer. One of an earlier release answers with an error.
+// AskForRoom returns the registry's answer.
 func (c *Client) AskForRoom(ctx context.Context, question RoomQuestion) (answer RoomAnswer, err error) {
 	body, err := json.Marshal(question)
 	if err != nil {

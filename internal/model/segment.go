@@ -59,8 +59,8 @@ type SegmentList struct {
 // wireSegments is the JSON form of SegmentList. Hash layers are in base64.
 type wireSegments struct {
 	Size int64 `json:"size"`
-	// Length is the sender's SegmentLength. Releases 0.0.1 and 0.1.0 do not send it.
-	Length   int64         `json:"length,omitempty"`
+	// Length is the sender's SegmentLength.
+	Length   int64         `json:"length"`
 	From     int           `json:"from"`
 	Segments []wireSegment `json:"segments"`
 }
@@ -96,7 +96,7 @@ func ParseSegmentList(raw []byte, size int64) (SegmentList, error) {
 	if in.Size != size {
 		return SegmentList{}, fmt.Errorf("segments: they are of a blob of %d bytes, this one has %d", in.Size, size)
 	}
-	if in.Length != 0 && in.Length != SegmentLength(size) {
+	if in.Length != SegmentLength(size) {
 		return SegmentList{}, fmt.Errorf("segments: they have %d bytes, and this release expects %d", in.Length, SegmentLength(size))
 	}
 	if in.From < 0 || in.From > NumSegments(size) || len(in.Segments) > NumSegments(size)-in.From {

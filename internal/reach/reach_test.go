@@ -112,7 +112,7 @@ func TestExplainClock(t *testing.T) {
 		tracker, sent time.Time
 		want          string
 	}{
-		{"a tracker of an earlier release", time.Time{}, now, ""},
+		{"no time from the tracker", time.Time{}, now, ""},
 		{"a small difference", now.Add(time.Minute), now, ""},
 		{"the node has stood still", now.Add(-time.Hour), now.Add(-time.Hour), ""},
 		{"behind", now.Add(6 * time.Hour), now, "about 6 hours behind the tracker's"},

@@ -24,7 +24,7 @@ import (
 
 const (
 	// CachesDir is the folder of caches in the folder of models. The name of each begins with its manifest's sha256.
-	// Earlier releases empty any other place in that folder, so running Pods would lose their files in a rollback.
+	// Running Pods have them mounted, so the place must not change.
 	CachesDir = byName + "/.caches"
 
 	cacheNames   = "names.json" // a clientcache.Cache

@@ -170,8 +170,8 @@ type savedSpec struct {
 // formatVersion is the version of blob.json, of the state files and of the records.
 const formatVersion = 1
 
-// folderFormat is the version of the whole folder. In version 1, raw blobs had no scope (see Rescope). The lock file has
-// it, because earlier releases keep that file, and remove it when they are uninstalled.
+// folderFormat is the version of the whole folder. In version 1, raw blobs had no scope (see Rescope).
+// The lock file has it.
 var folderFormat = format.Marker{Name: lockFile, Version: 2}
 
 // parseVersioned reads blob.json, a state or a record into v. The error is format.ErrNewer for a file of a newer

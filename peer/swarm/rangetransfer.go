@@ -43,7 +43,7 @@ const (
 //
 //	GET /v1/swarms/{info hash}/pieces/{number}?count={pieces}&busy={ranges}
 //
-// The answer has the pieces, or is 404 if the node lacks one of them. count defaults to 1, and release 0.1.0 ignores it.
+// The answer has the pieces, or is 404 if the node lacks one of them. count defaults to 1.
 // busy is optional. It lets a node answer 429 if it is sending that many such ranges (uplink.go).
 //
 // Nodes of different zones use it for leased pieces, because BitTorrent would send each piece many times over a link that

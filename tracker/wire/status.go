@@ -25,12 +25,13 @@ type Progress struct {
 	Waits []Wait `json:"waits,omitempty"`
 	// Mounts are the volumes of the cluster's models on the node, sorted, and at most MaxMounts.
 	Mounts []Mount `json:"mounts,omitempty"`
-	// Images are the container images that the node should have. FetchesImages is false for earlier releases.
+	// Images are the container images that the node should have. A tracker of 0.6.0 takes them for
+	// failed unless FetchesImages is set.
 	Images        []ImageProgress `json:"images,omitempty"`
 	FetchesImages bool            `json:"fetchesImages,omitempty"`
 	// Throttled is why the node slows down its transfers, such as "Pods wait for the CPU". "" means that it does not.
 	Throttled string `json:"throttled,omitempty"`
-	// Version is the sender's release. Earlier releases send none.
+	// Version is the sender's release.
 	Version string `json:"version,omitempty"`
 	// Disk is the disk of a node. It is zero if it is not known.
 	Disk Disk `json:"disk,omitzero"`
@@ -152,7 +153,7 @@ type StatusReply struct {
 	Models []ModelStatus `json:"models,omitempty"`
 	// Nodes are the nodes whose problems have changed.
 	Nodes []NodeProblems `json:"nodes,omitempty"`
-	// Region is in every reply, whether or not it has changed. Trackers of earlier releases send none.
+	// Region is in every reply, whether or not it has changed.
 	Region *RegionStatus `json:"region,omitempty"`
 }
 
@@ -199,7 +200,7 @@ type ModelStatus struct {
 	ThrottledNodes []NodeNote `json:"throttledNodes,omitempty"`
 	// SecondCopies are the wanted nodes that report ModelProgress.SecondCopy.
 	SecondCopies Reporters `json:"secondCopies,omitzero"`
-	// Images is zero if the model names none, or if the tracker is of an earlier release.
+	// Images is zero if the model names none.
 	Images ImagesStatus `json:"images,omitzero"`
 	// PodCount is how many Pods use the image, if Name is an EarlierName. Pods names at most MaxNotes of them.
 	PodCount int32    `json:"podCount,omitempty"`

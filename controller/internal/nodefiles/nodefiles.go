@@ -103,7 +103,7 @@ func (r *Reader) connect(ctx context.Context, f *file) error {
 			r.drafts.forget(f.reference)
 			return nil
 		}
-		isFinal := errors.Is(err, errRefused) || client.IsNotFound(err) // a tracker of an earlier release
+		isFinal := errors.Is(err, errRefused) || client.IsNotFound(err) // a tracker of 0.6.0
 		if ctx.Err() == nil && (isFinal || !time.Now().Before(giveUp)) {
 			r.drafts.note(f.reference)
 			return fmt.Errorf("read %s from a node: %w", f.path, err)
@@ -156,7 +156,7 @@ func (r *Reader) request(ctx context.Context, addr string, f *file) error {
 	resp, err := r.transport.RoundTrip(req.WithContext(ctx)) //nolint:bodyclose // f closes it
 	if err != nil {
 		watch.Stop()
-		if certs.ReceivedAlert(err) == "bad certificate" { // a peer of an earlier release
+		if certs.ReceivedAlert(err) == "bad certificate" { // a peer of 0.6.0
 			return fmt.Errorf("%w: %w", errRefused, err)
 		}
 		return watch.Explain(err)

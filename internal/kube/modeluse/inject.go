@@ -191,7 +191,7 @@ func (c *container) addToCache(m Model, client client, variable string) error {
 	if !path.IsAbs(cache) || strings.Contains(cache, "$") {
 		return fmt.Errorf("the folder of the variable %s is not known: remove it, or give it an absolute path as its value", variable)
 	}
-	// An alias mounts the folder itself. The caches of earlier peers lack its link.
+	// An alias mounts the folder itself. A stored cache may lack its link.
 	aliases := client.hub.Aliases(m.Name)
 	for _, name := range slices.Concat(client.hub.Folders(m.Name), slices.Sorted(maps.Keys(aliases))) {
 		at := path.Join(cache, name)

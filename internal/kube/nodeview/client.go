@@ -104,7 +104,7 @@ func (c *Client) open(ctx context.Context, token string, s scope) (io.ReadCloser
 	}
 	if !c.noForwarder.Load() {
 		body, err := through(forwarder)
-		// The roles of earlier releases do not name it.
+		// A user's own role may not name it.
 		if isMissing := apierrors.IsNotFound(err) || apierrors.IsForbidden(err); !isMissing {
 			return body, err
 		}

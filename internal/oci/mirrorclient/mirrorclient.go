@@ -114,7 +114,7 @@ func Received(ctx context.Context, r *registry.Repository, d digest.Digest, off 
 	if err != nil {
 		return 0
 	}
-	received, _ := strconv.ParseInt(info.Head.Get(pullapi.ReceivedHeader), 10, 64) // earlier mirrors send none
+	received, _ := strconv.ParseInt(info.Head.Get(pullapi.ReceivedHeader), 10, 64)
 	return received
 }
 

@@ -2,7 +2,7 @@ package pullapi
 
 const (
 	// AloneParameter turns a request for the segments of a blob into the question whether the node is the only one that
-	// wants the blob. The answer is an AloneAnswer. Earlier mirrors answer with segments, which reads as "no".
+	// wants the blob. The answer is an AloneAnswer.
 	AloneParameter = "alone"
 	// AloneAsk is a node's first question about a blob. The mirror answers at once, unless the blob is a file of a draft
 	// that waits for memory.

@@ -78,7 +78,7 @@ const (
 	// SpareHeader in a HEAD request asks whether the mirror sends a blob that the node's neighbours also have. The
 	// answer has the value Idle or Busy if the mirror has the blob.
 	SpareHeader = "Shoal-Spare"
-	// ForPod and ForPreload are the values of SpareHeader in a request. Earlier mirrors treat them alike.
+	// ForPod and ForPreload are the values of SpareHeader in a request.
 	ForPod, ForPreload = "1", "preload"
 	// Idle means that the node may read the blob for the next second.
 	Idle = "idle"

@@ -10,7 +10,7 @@ import (
 )
 
 // Spare reports whether a mirror has a blob on its disk, and whether it has little else to send. Both are false for
-// other registries, for mirrors of release 0.1.0, and after an error. purpose is pullapi.ForPod or ForPreload.
+// other registries, and after an error. purpose is pullapi.ForPod or ForPreload.
 func (r *Repository) Spare(ctx context.Context, d digest.Digest, purpose string) (has, idle bool) {
 	if !r.IsMirror() {
 		return false, false
