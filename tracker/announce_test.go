@@ -268,7 +268,7 @@ func TestRunRemovesWhatNobodyRepeats(t *testing.T) {
 		if w := call("POST", announce, `{"node":"a","addr":"127.0.0.1:1","size":1}`); w.Code != http.StatusOK {
 			t.Fatal(w.Body)
 		}
-		if w := call("PATCH", wire.ProgressPath, `{"rest":{"node":"a"}}`); w.Code != http.StatusNoContent {
+		if w := call("PATCH", wire.ProgressPath, `{"to":"1","rest":{"node":"a"}}`); w.Code != http.StatusNoContent {
 			t.Fatal(w.Body)
 		}
 		after := func(d time.Duration, path, want string) {

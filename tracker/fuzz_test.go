@@ -70,11 +70,11 @@ func FuzzAnnounce(f *testing.F) {
 // FuzzDesired sends arbitrary desired sets and reports to the handler. An accepted set must be returned completely.
 func FuzzDesired(f *testing.F) {
 	for _, body := range []string{
-		`{"models":[{"add":[{"name":"m","reference":"r/m:1","list":"l","priority":3,"tier":"Memory"}]}],` +
+		`{"to":"1","models":[{"add":[{"name":"m","reference":"r/m:1","list":"l","priority":3,"tier":"Memory"}]}],` +
 			`"lists":{"l":[{"add":["a","b","a"]}]}}`,
-		`{"models":[{"add":[{"name":"m","reference":"r/m:1"},{"name":"m","reference":"r/m:2"}]}]}`,
-		`{"rest":{"node":"a"},"models":[{"add":[{"name":"m","reference":"r/m:1","state":"Ready","bytes":-1}]}]}`,
-		`{"models":[]}`, `{"models":null}`, `{}`, `null`, ``, `[`,
+		`{"to":"1","models":[{"add":[{"name":"m","reference":"r/m:1"},{"name":"m","reference":"r/m:2"}]}]}`,
+		`{"to":"1","rest":{"node":"a"},"models":[{"add":[{"name":"m","reference":"r/m:1","state":"Ready","bytes":-1}]}]}`,
+		`{"to":"1","models":[]}`, `{"to":"1","models":null}`, `{}`, `null`, ``, `[`,
 	} {
 		f.Add([]byte(body))
 	}
