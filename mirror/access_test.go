@@ -22,6 +22,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
@@ -65,7 +66,7 @@ func TestNodesReadWhatIsDesired(t *testing.T) {
 	tracker := make(fakeTracker)
 	r := newRig(t, func(c *Config) {
 		c.Tracker, c.Identify = tracker, identify
-		c.Upstreams[0].Credential = auth.StaticCredential(c.Upstreams[0].Registry, auth.Credential{Username: "mirror", Password: "own"})
+		c.Upstreams[0].Credential = registry.ByHost(auth.StaticCredential(c.Upstreams[0].Registry, auth.Credential{Username: "mirror", Password: "own"}))
 	})
 	layer, content := r.push(5000)
 	r.pushImage("v1", layer)
@@ -241,7 +242,7 @@ func TestPodsReadWithTheirOwn(t *testing.T) {
 	tracker := make(fakeTracker)
 	r := newRig(t, func(c *Config) {
 		c.Tracker, c.Identify = tracker, identify
-		c.Upstreams[0].Credential = auth.StaticCredential(c.Upstreams[0].Registry, auth.Credential{Username: "mirror", Password: "own"})
+		c.Upstreams[0].Credential = registry.ByHost(auth.StaticCredential(c.Upstreams[0].Registry, auth.Credential{Username: "mirror", Password: "own"}))
 	})
 	layer, _ := r.push(5000)
 	r.pushImage("v1", layer)
@@ -565,7 +566,7 @@ func TestNodesAreFirst(t *testing.T) {
 	tracker := &trackerWithNews{fakeTracker: make(fakeTracker)}
 	r := newRig(t, func(c *Config) {
 		c.Tracker, c.Identify = tracker, identify
-		c.Upstreams[0].Credential = auth.StaticCredential(c.Upstreams[0].Registry, auth.Credential{Username: "mirror", Password: "own"})
+		c.Upstreams[0].Credential = registry.ByHost(auth.StaticCredential(c.Upstreams[0].Registry, auth.Credential{Username: "mirror", Password: "own"}))
 		at := c.Upstreams[0]
 		c.Reach = map[string]Upstream{"new.example.com": {Registry: at.Registry, PlainHTTP: true}}
 	})
@@ -609,7 +610,7 @@ func TestLoginPage(t *testing.T) {
 	tracker := make(fakeTracker)
 	r := newRig(t, func(c *Config) {
 		c.Tracker, c.Identify = tracker, identify
-		c.Upstreams[0].Credential = auth.StaticCredential(c.Upstreams[0].Registry, auth.Credential{Username: "mirror", Password: "own"})
+		c.Upstreams[0].Credential = registry.ByHost(auth.StaticCredential(c.Upstreams[0].Registry, auth.Credential{Username: "mirror", Password: "own"}))
 	})
 	layer, _ := r.push(5000)
 	r.pushImage("v1", layer)

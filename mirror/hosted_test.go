@@ -39,7 +39,7 @@ func TestUpstreamLoginExpires(t *testing.T) {
 	t.Parallel()
 	var valid atomic.Int64
 	r := newRig(t, func(c *Config) {
-		c.Upstreams[0].Credential = func(context.Context, string) (auth.Credential, error) {
+		c.Upstreams[0].Credential = func(context.Context, string, string) (auth.Credential, error) {
 			return auth.Credential{Username: "AWS", Password: fmt.Sprint(valid.Load())}, nil
 		}
 	})

@@ -19,6 +19,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -133,7 +134,7 @@ func TestHostileUpstream(t *testing.T) {
 			r := &rig{t: t, client: &http.Client{Transport: &http.Transport{}}}
 			r.start(Config{Dir: dir, Retry: testRetry(), Upstreams: []Upstream{{
 				Name: "reg.example.com", Registry: host, PlainHTTP: true,
-				Credential: auth.StaticCredential(host, auth.Credential{Username: "reader", Password: "pa55word"}),
+				Credential: registry.ByHost(auth.StaticCredential(host, auth.Credential{Username: "reader", Password: "pa55word"})),
 			}}})
 			got := r.get(tc.path)
 			if got.err == nil && got.status < 400 {

@@ -15,6 +15,7 @@ import (
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
@@ -59,7 +60,7 @@ func runAsMirror() bool {
 
 func killConfig(dir, upstream string) Config {
 	return Config{Dir: dir, RangeSize: 4 * mib, Retry: testRetry(), Upstreams: []Upstream{{
-		Name: "reg.example.com", Registry: upstream, PlainHTTP: true, Credential: auth.StaticCredential("", auth.EmptyCredential),
+		Name: "reg.example.com", Registry: upstream, PlainHTTP: true, Credential: registry.ByHost(auth.StaticCredential("", auth.EmptyCredential)),
 	}}}
 }
 

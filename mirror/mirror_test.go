@@ -89,7 +89,7 @@ func newRig(t testing.TB, change ...func(*Config)) *rig {
 func (r *rig) upstreamConfig() Upstream {
 	return Upstream{
 		Name: "reg.example.com", Registry: r.upstream.Addr().String(), PlainHTTP: true,
-		Credential: auth.StaticCredential("", auth.EmptyCredential),
+		Credential: registry.ByHost(auth.StaticCredential("", auth.EmptyCredential)),
 	}
 }
 

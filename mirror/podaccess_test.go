@@ -17,6 +17,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/oci/pullapi"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -102,7 +103,7 @@ func TestPodTokens(t *testing.T) {
 	up := newTokenRegistry(t)
 	m, err := New(Config{Dir: t.TempDir(), Retry: testRetry(), Upstreams: []Upstream{{
 		Name: "reg.test", Registry: up.host(), PlainHTTP: true,
-		Credential: auth.StaticCredential(up.host(), auth.Credential{Username: "mirror", Password: "own"}),
+		Credential: registry.ByHost(auth.StaticCredential(up.host(), auth.Credential{Username: "mirror", Password: "own"})),
 	}}})
 	if err != nil {
 		t.Fatal(err)
@@ -184,7 +185,7 @@ func TestRevokedToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, err := New(Config{Dir: dir, Retry: testRetry(), Upstreams: []Upstream{{
 			Name: "reg.test", Registry: up.host(), PlainHTTP: true,
-			Credential: auth.StaticCredential(up.host(), auth.Credential{Username: "mirror", Password: "own"}),
+			Credential: registry.ByHost(auth.StaticCredential(up.host(), auth.Credential{Username: "mirror", Password: "own"})),
 		}}})
 		if err != nil {
 			t.Fatal(err)

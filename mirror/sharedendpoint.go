@@ -10,6 +10,7 @@ import (
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/source/modelhub"
 	"github.com/shoal-project/shoal/mirror/internal/manifests"
 	"github.com/shoal-project/shoal/mirror/internal/sharedendpoint"
@@ -54,8 +55,8 @@ func (m *Mirror) findInImage(ctx context.Context, repository string, sum digest.
 		for _, layer := range layers {
 			for _, f := range layer.Files {
 				if f.SHA256 == sum && f.Size == size && read.blobs[layer.Digest] {
-					return func(ctx context.Context, off, n int64) (io.ReadCloser, error) {
-						return m.openLayer(ctx, read.repo, layer, f.Offset+off, n)
+					return func(ctx context.Context, off, n int64, throttled func()) (io.ReadCloser, error) {
+						return m.openLayer(ctx, read.repo, layer, f.Offset+off, n, throttled)
 					}
 				}
 			}
@@ -65,7 +66,9 @@ func (m *Mirror) findInImage(ctx context.Context, repository string, sum digest.
 }
 
 // openLayer returns n bytes of a layer. It stores no layer, because nodes that began with a draft never ask for it.
-func (m *Mirror) openLayer(ctx context.Context, repo Repository, layer model.Layer, off, n int64) (io.ReadCloser, error) {
+func (m *Mirror) openLayer(
+	ctx context.Context, repo Repository, layer model.Layer, off, n int64, throttled func(),
+) (io.ReadCloser, error) {
 	if !m.blobs.Stores(repo, layer.Digest) {
 		up, err := m.upstreams.Find(repo.Upstream)
 		if err != nil {
@@ -75,7 +78,8 @@ func (m *Mirror) openLayer(ctx context.Context, repo Repository, layer model.Lay
 		if err != nil {
 			return nil, err
 		}
-		return client.OpenRange(ctx, ocispec.Descriptor{Digest: layer.Digest, Size: layer.Size}, off, n)
+		desc := ocispec.Descriptor{Digest: layer.Digest, Size: layer.Size}
+		return client.OpenRangeWith(ctx, desc, off, n, registry.ReadOptions{Throttled: throttled})
 	}
 	blob, err := m.Blob(ctx, repo, layer.Digest)
 	if err != nil {

@@ -121,7 +121,7 @@ func (r packRun) adoptAnywhere(ctx context.Context, image v1alpha1.PackedImage, 
 		if stored[i] == nil || stored[i].Image.Digest != image.Digest {
 			continue
 		}
-		result, err := r.packer.Adopt(ctx, packing.NewTask(r.md, r.o.locations[i]), image)
+		result, err := r.packer.Adopt(ctx, r.gauges.addTo(packing.NewTask(r.md, r.o.locations[i])), image)
 		if !errors.Is(err, packing.ErrImageLost) {
 			return packResult{Result: result, into: r.o.locations[i]}, err
 		}
@@ -163,7 +163,8 @@ func onlyCertain(err error) error {
 // packLost packs the image of the status again. If its commit is gone, the branch may have the same files.
 func (r packRun) packLost(ctx context.Context) (packResult, error) {
 	if image := record.ImageOf(r.md); record.IsCommit(image.Revision) {
-		if found, err := r.packer.FindRevision(ctx, presentTask(r.md, r.location()), image, r.report); err == nil {
+		task := r.gauges.addTo(presentTask(r.md, r.location()))
+		if found, err := r.packer.FindRevision(ctx, task, image, r.report); err == nil {
 			r.md.Status.Revision = found.Revision
 		}
 	}

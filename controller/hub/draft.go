@@ -106,7 +106,9 @@ func (h *reconciler) startDrafting(md *v1alpha1.ModelDistribution, o observed) {
 		work := func(ctx context.Context, _ func(packing.Progress)) (any, error) {
 			ctx, cancel := context.WithTimeout(ctx, draftTime)
 			defer cancel()
-			return h.newPackRun(md, o, 0, nil).makeDraft(ctx)
+			run := h.newPackRun(md, o, 0, nil)
+			run.gauges = h.drafts.gaugesOf(operationKey{md.UID, draftOperation})
+			return run.makeDraft(ctx)
 		}
 		if !packing.IsWrongAtSource(d.making.Err) { // the source answers again, so the packing should not read much of it
 			h.drafts.retryNow(operationKey{md.UID, draftOperation}, o.packing.Listed)

@@ -331,7 +331,7 @@ func originKey(from *v1alpha1.ModelSource) string {
 	return string(from.HuggingFace.Endpoint) + "/" + string(from.HuggingFace.Model)
 }
 
-func (w *world) open(_ context.Context, from *v1alpha1.ModelSource, _ sources.ReadSecret) (publish.Source, error) {
+func (w *world) open(_ context.Context, from *v1alpha1.ModelSource, _ sources.Scope) (publish.Source, error) {
 	if from.S3 != nil {
 		return w.origins[originKey(from)].open(""), nil
 	}

@@ -145,9 +145,29 @@ func (o *operations) ensureStarted(key operationKey, input string, work operatio
 		op.Succeeded, op.Err, op.Tries, op.Result, op.wrongFiles = false, nil, 0, nil, 0
 	}
 	op.meter, op.pause = new(flowmeter.Meter), new(remote.LastPause)
-	ctx, cancel := context.WithCancel(remote.OnPause(flowmeter.With(o.ctx, op.meter), op.pause.Note))
+	ctx, cancel := context.WithCancel(o.ctx)
 	op.input, op.cancel, op.Running, op.Progress = input, cancel, true, packing.Progress{}
 	o.running.Go(func() { o.run(ctx, key, op, work) })
+}
+
+// gauges are what a run gives to its tasks, so that state shows their Flow and Pause.
+type gauges struct {
+	meter  *flowmeter.Meter
+	paused remote.PauseFunc
+}
+
+// gaugesOf returns those of an operation's active run. Only that run may call it.
+func (o *operations) gaugesOf(key operationKey) gauges {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	op := o.byUID[key.uid][key.name]
+	return gauges{op.meter, op.pause.Note}
+}
+
+// addTo returns t with the gauges.
+func (g gauges) addTo(t packing.Task) packing.Task {
+	t.Meter, t.Paused = g.meter, g.paused
+	return t
 }
 
 func (o *operations) run(ctx context.Context, key operationKey, op *operation, work operationFunc) {

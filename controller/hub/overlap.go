@@ -34,6 +34,7 @@ func (h *reconciler) startCopyingAhead(md *v1alpha1.ModelDistribution, o observe
 		key := operationKey{md.UID, task.To.Reference()}
 		task.Wait = h.copies.newYielder(key)
 		h.aheads.ensureStarted(key, input, func(ctx context.Context, report func(packing.Progress)) (any, error) {
+			task.Meter = h.aheads.gaugesOf(key).meter
 			err := h.packer.CopyAhead(ctx, task, packingNow, report)
 			if err != nil && ctx.Err() == nil {
 				h.cfg.Log.Info("layers are copied only after the packing", "model", replicaName(md), "registry", task.To.Host, "error", err)

@@ -37,6 +37,7 @@ type packRun struct {
 	// to is the index of the registry.
 	to     int
 	report func(packing.Progress)
+	gauges gauges
 	// named is the revision in the spec, before the run has pinned it.
 	named v1alpha1.Revision
 }
@@ -49,7 +50,9 @@ func (h *reconciler) newPackRun(md *v1alpha1.ModelDistribution, o observed, to i
 // startPacking brings the model into the registry o.locations[to].
 func (h *reconciler) startPacking(md *v1alpha1.ModelDistribution, o observed, to int) {
 	work := func(ctx context.Context, report func(packing.Progress)) (any, error) {
-		result, err := h.newPackRun(md, o, to, report).run(ctx)
+		run := h.newPackRun(md, o, to, report)
+		run.gauges = h.packs.gaugesOf(packKey(md))
+		result, err := run.run(ctx)
 		result.of = filesInput(&md.Spec)
 		return result, err
 	}
@@ -130,7 +133,7 @@ func (r packRun) claimTag(ctx context.Context) (err error) {
 func (r packRun) location() registries.Location { return r.o.locations[r.to] }
 
 func (r packRun) task() packing.Task {
-	t := packing.NewTask(r.md, r.location())
+	t := r.gauges.addTo(packing.NewTask(r.md, r.location()))
 	t.NamedRevision, t.IsFirstImage = string(r.named), r.o.packed == "" && r.o.refresh == "" && t.Expect == ""
 	t.HashAll = r.o.signatures.key != nil // otherwise startProving would read the source
 	d := r.o.draft

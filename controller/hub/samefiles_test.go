@@ -25,6 +25,7 @@ import (
 	"github.com/shoal-project/shoal/internal/oci/signature"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // upload is a folder in a bucket without checksums. Each upload has ETags of its own.
@@ -43,7 +44,7 @@ func (u *upload) List(context.Context) (all []model.File, _ error) {
 	return all, nil
 }
 
-func (u *upload) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
+func (u *upload) Open(ctx context.Context, name string, offset int64, _ readahead.Caller) (io.ReadCloser, error) {
 	u.opened.Add(1)
 	return u.open(name, offset)
 }

@@ -272,7 +272,7 @@ func TestPushedLayerIsNoProof(t *testing.T) {
 	s := newSite(t)
 	s.commit("a")
 	md := s.of("first", "")
-	source, err := s.open(t.Context(), &md.Spec.ModelSource, nil)
+	source, err := s.open(t.Context(), &md.Spec.ModelSource, sources.Scope{})
 	must(t, err)
 	_, err = publish.Pack(t.Context(), publish.PackConfig{Source: source, Target: s.store(md).Repo, Tag: "pushed"})
 	must(t, err)

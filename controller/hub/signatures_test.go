@@ -33,6 +33,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/signaturetest"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 func must(t *testing.T, err error) {
@@ -58,12 +59,12 @@ func (c commit) List(context.Context) (all []model.File, _ error) {
 	return all, nil
 }
 
-func (c commit) Open(_ context.Context, name string, offset int64) (io.ReadCloser, error) {
+func (c commit) Open(_ context.Context, name string, offset int64, _ readahead.Caller) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(c.files[name][offset:])), nil
 }
 
 func (c commit) OpenHead(ctx context.Context, name string) (io.ReadCloser, error) {
-	return c.Open(ctx, name, 0)
+	return c.Open(ctx, name, 0, readahead.Caller{})
 }
 
 // signingHub runs the operations of a hub for one model, with a real registry.
@@ -121,7 +122,7 @@ func (h *signingHub) fault(r *http.Request) (f registryserver.Fault) {
 	return f
 }
 
-func (h *signingHub) open(_ context.Context, s *v1alpha1.ModelSource, _ sources.ReadSecret) (publish.Source, error) {
+func (h *signingHub) open(_ context.Context, s *v1alpha1.ModelSource, _ sources.Scope) (publish.Source, error) {
 	if h.opens.Add(1); s.HuggingFace.Endpoint != "" || s.HuggingFace.Revision != "" {
 		return h.other, nil
 	}

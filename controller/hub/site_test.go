@@ -95,14 +95,14 @@ func (s *site) faultOf(r *http.Request) faults.Fault {
 	return faults.Fault{}
 }
 
-func (s *site) open(ctx context.Context, from *v1alpha1.ModelSource, secret sources.ReadSecret) (publish.Source, error) {
+func (s *site) open(ctx context.Context, from *v1alpha1.ModelSource, scope sources.Scope) (publish.Source, error) {
 	if from.S3 != nil && s.folders[from.S3.Path] != nil {
 		return s.folders[from.S3.Path], nil
 	}
 	if from.S3 != nil {
 		return s.bucket, nil
 	}
-	return sources.Opener{}.Open(ctx, from, secret)
+	return sources.Opener{}.Open(ctx, from, scope)
 }
 
 // stored returns the size of the registry's blobs and uploads.

@@ -98,7 +98,7 @@ func newTeams(w *world, random *rand.Rand) *teams {
 		r.cfg.Drafts = Drafts{Relay: new(relay.Relay), OpenOnNode: h.node.open}
 		h.node.relay.Store(r.cfg.Drafts.Relay)
 		r.packer.Catalog = &lending.Catalog{Client: r.client, APIServer: r.client, Namespace: "shoal"}
-		r.packer.OpenSource = func(_ context.Context, from *v1alpha1.ModelSource, _ sources.ReadSecret) (publish.Source, error) {
+		r.packer.OpenSource = func(_ context.Context, from *v1alpha1.ModelSource, _ sources.Scope) (publish.Source, error) {
 			return hubLogin{h.models[string(from.HuggingFace.Model)].hubModel, from.HuggingFace.Secret != ""}, nil
 		}
 		r.builtIn.current.Store(&builtInState{enabled: true, answers: true, run: "1"})

@@ -25,6 +25,8 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/draft"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/source/remote"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // This file has what TestTeamHistories imitates: a model hub with a slow link, and the way from the
@@ -78,7 +80,7 @@ func (l hubLogin) List(context.Context) ([]model.File, error) {
 	return l.files, nil
 }
 
-func (l hubLogin) OpenRange(ctx context.Context, path string, offset, n int64) (io.ReadCloser, error) {
+func (l hubLogin) OpenRange(ctx context.Context, path string, offset, n int64, _ remote.PauseFunc) (io.ReadCloser, error) {
 	if l.isGated && !l.hasToken {
 		return nil, errors.New("the model is gated")
 	}
@@ -100,12 +102,12 @@ type readFunc func([]byte) (int, error)
 
 func (f readFunc) Read(p []byte) (int, error) { return f(p) }
 
-func (l hubLogin) Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
-	return l.OpenRange(ctx, path, offset, int64(len(l.content[path]))-offset)
+func (l hubLogin) Open(ctx context.Context, path string, offset int64, _ readahead.Caller) (io.ReadCloser, error) {
+	return l.OpenRange(ctx, path, offset, int64(len(l.content[path]))-offset, nil)
 }
 
-func (l hubLogin) Probe(ctx context.Context, _, path string) error {
-	content, err := l.OpenRange(ctx, path, 0, 1)
+func (l hubLogin) Probe(ctx context.Context, _, path string, _ remote.PauseFunc) error {
+	content, err := l.OpenRange(ctx, path, 0, 1, nil)
 	if err == nil {
 		_, err = io.ReadAll(content)
 	}

@@ -90,6 +90,7 @@ func (h *reconciler) startCopy(md *v1alpha1.ModelDistribution, o observed, task 
 		copied, err := h.ensureImage(ctx, key, o, packing.CopyTask{
 			Namespace: md.Namespace, Digest: o.packed, To: to, From: from,
 			StateDir: h.stateDir(md), KeepTag: !registries.MayMoveTag(md, to) && !followsSource(md), Wait: h.copies.newYielder(key),
+			Meter: h.copies.gaugesOf(key).meter,
 		}, report)
 		if err != nil {
 			return nil, err

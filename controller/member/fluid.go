@@ -186,7 +186,7 @@ func (m *reconciler) tryFluidClaim(ctx context.Context, dataset *unstructured.Un
 			Resources: corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: asks}},
 		},
 	}
-	if err = m.client.Create(extrameta.Without(ctx), claim, client.DryRunAll); !isRefusal(err) {
+	if err = extrameta.DryRun(ctx, m.client, claim); !isRefusal(err) {
 		return ""
 	}
 	if asks.CmpInt64(size) == 0 {

@@ -14,7 +14,6 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -42,7 +41,7 @@ func mirrorLogin(ctx context.Context, cache client.Reader, namespace string, r *
 	}
 	name, _, _ := strings.Cut(r.Spec.Reference, "@")
 	host, repository, _ := strings.Cut(name, "/")
-	found, err := registries.LoginFromSecret(registry.WithRepository(ctx, repository), secret.Data, host)
+	found, err := registries.LoginFromSecret(ctx, secret.Data, host, repository)
 	if _, announces := secret.Data[clusters.AnnouncementKey]; err != nil && announces { // it was written for another registry
 		return nil, fmt.Errorf("%w: %s/%s", errSecretNotWritten, namespace, r.Spec.PullSecret), nil
 	}

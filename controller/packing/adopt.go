@@ -60,6 +60,7 @@ func (p *Packer) checkAndTag(ctx context.Context, t Task, repo *registry.Reposit
 	t.Rules = rulesOf(image)
 	cfg := publish.CopyConfig{
 		From: repo, To: repo, Tag: image.Digest, ToTag: t.To.Tag, Verbatim: true, KeepTag: t.KeepTag,
+		Meter: t.Meter,
 	}
 	result := Result{Digest: d, Revision: image.Revision, Rules: t.Rules}
 	if t.Source.Image != nil {

@@ -40,7 +40,7 @@ func TestCheckSourceWithoutCommits(t *testing.T) {
 	md := &v1alpha1.ModelDistribution{}
 	md.Status.Digest, md.Status.Revision = "sha256:packed", sources.Revision(packed, files)
 	for content, same := range map[string]bool{"{}": true, `{"changed":1}`: false} {
-		open := func(context.Context, *v1alpha1.ModelSource, sources.ReadSecret) (publish.Source, error) {
+		open := func(context.Context, *v1alpha1.ModelSource, sources.Scope) (publish.Source, error) {
 			return oneFile(content), nil
 		}
 		p := Packer{Registries: registries.NewClient(nil, nil), OpenSource: open}

@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 )
 
 // ErrImageLost means that a registry lacks the image or a part of it, and that no other registry has
@@ -36,9 +37,10 @@ type CopyTask struct {
 	Parts *Parts
 	// StateDir is the folder from which the copy continues if it was interrupted.
 	StateDir string
-	// KeepTag and Wait are those of publish.CopyConfig.
+	// KeepTag, Wait and Meter are those of publish.CopyConfig.
 	KeepTag bool
 	Wait    func(ctx context.Context) error
+	Meter   *flowmeter.Meter
 }
 
 // CopyResult is a copied image.
@@ -64,7 +66,7 @@ func (p *Packer) EnsureImage(ctx context.Context, t CopyTask, report func(Progre
 	}
 	cfg := publish.CopyConfig{
 		From: target, To: target, Tag: t.Digest.String(), ToTag: t.To.Tag,
-		StateDir: t.StateDir, Verbatim: true, KeepTag: t.KeepTag, Wait: t.Wait,
+		StateDir: t.StateDir, Verbatim: true, KeepTag: t.KeepTag, Wait: t.Wait, Meter: t.Meter,
 	}
 	if named != t.Digest {
 		return p.restoreTag(ctx, t, cfg, report)
@@ -191,7 +193,7 @@ func (p *Packer) CopyAhead(ctx context.Context, t CopyTask, packing func() (Prog
 	}
 	cfg := publish.CopyConfig{From: source, To: target, ToTag: t.To.Tag, StateDir: t.StateDir, Wait: t.Wait, Log: p.Log}
 	progress := newLayerProgress(report, p.Log)
-	cfg.Finished, cfg.Uploads, cfg.InTurns = progress.finish, p.Uploads, true
+	cfg.Finished, cfg.Uploads, cfg.InTurns, cfg.Meter = progress.finish, p.Uploads, true, t.Meter
 	tables := tableWriter{to: target, from: source, progress: progress}
 	tables.describe = func(ctx context.Context) ([]model.Layer, error) {
 		switch packed, running := packing(); {

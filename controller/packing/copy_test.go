@@ -34,7 +34,7 @@ func startLocation(t *testing.T, dir string, faults func(*http.Request) registry
 
 func oneFilePacker(t *testing.T) *Packer {
 	t.Helper()
-	open := func(context.Context, *v1alpha1.ModelSource, sources.ReadSecret) (publish.Source, error) {
+	open := func(context.Context, *v1alpha1.ModelSource, sources.Scope) (publish.Source, error) {
 		return oneFile("{}"), nil
 	}
 	p := &Packer{Registries: registries.NewClient(nil, nil), OpenSource: open}

@@ -144,7 +144,7 @@ func (p *Packer) checkPublic(ctx context.Context, t Task, cfg publish.PackConfig
 	if !record.IsCommit(revision) { // ModelScope does not always tell it
 		revision = cmp.Or(string(onModelHub(t.Source).Revision), "master")
 	}
-	return probeAll(ctx, anonymous, revision, cfg.Files)
+	return probeAll(ctx, anonymous, revision, cfg.Files, nil)
 }
 
 // checkPrivate returns an error if every Pod could pull the image of a task.

@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // servedSize is more than an upload reads ahead.
@@ -38,7 +39,7 @@ func (f servedFile) List(context.Context) ([]model.File, error) {
 	return []model.File{{Path: "weights.dat", Size: servedSize}}, nil
 }
 
-func (f servedFile) Open(ctx context.Context, _ string, offset int64) (io.ReadCloser, error) {
+func (f servedFile) Open(ctx context.Context, _ string, offset int64, _ readahead.Caller) (io.ReadCloser, error) {
 	req, _ := http.NewRequestWithContext(ctx, http.MethodGet, string(f), nil)
 	answer, err := http.DefaultClient.Do(req)
 	if err != nil {

@@ -61,14 +61,15 @@ type sourceDown struct{ error }
 func (sourceDown) MayPass() bool { return true }
 
 // untilOutage calls ask, but returns a sourceDown instead of waiting for a source that fails or limits its rate.
-func untilOutage(ctx context.Context, ask func(context.Context) error) error {
+// ask gives paused to its source.
+func untilOutage(ctx context.Context, ask func(ctx context.Context, paused remote.PauseFunc) error) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	err := ask(remote.OnPause(ctx, func(p remote.Pause) {
+	err := ask(ctx, func(p remote.Pause) {
 		if p.IsLasting() {
 			stop(sourceDown{p.Err})
 		}
-	}))
+	})
 	if down, ok := errors.AsType[sourceDown](context.Cause(ctx)); ok && err != nil {
 		return down
 	}
@@ -78,8 +79,8 @@ func untilOutage(ctx context.Context, ask func(context.Context) error) error {
 func probeBriefly(ctx context.Context, source publish.Source, commit, path string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, probeTime, sourceDown{errors.New("the source does not answer")})
 	defer cancel()
-	return untilOutage(ctx, func(ctx context.Context) error {
-		return probeAll(ctx, source, commit, []model.File{{Path: path, Size: 1}})
+	return untilOutage(ctx, func(ctx context.Context, paused remote.PauseFunc) error {
+		return probeAll(ctx, source, commit, []model.File{{Path: path, Size: 1}}, paused)
 	})
 }
 
@@ -109,8 +110,10 @@ func (p *Packer) listOrBorrow(ctx context.Context, t Task) (l listing, err error
 	case found < 0 || err != nil && !MayPass(err):
 		return p.list(ctx, t)
 	case err == nil: // the lists of a hub have their own servers and limits
-		err = untilOutage(ctx, func(ctx context.Context) (err error) {
-			l, err = p.list(ctx, t)
+		err = untilOutage(ctx, func(ctx context.Context, paused remote.PauseFunc) (err error) {
+			brief := t
+			brief.Paused = paused.And(t.Paused)
+			l, err = p.list(ctx, brief)
 			return err
 		})
 	}
@@ -183,6 +186,7 @@ func (p *Packer) packDuringOutage(ctx context.Context, t Task, down *outage, tar
 	packed, err := publish.Pack(ctx, publish.PackConfig{
 		Source: lender, Files: files, Lenders: publish.Lenders{lender}, Target: target, Tag: t.To.Tag, KeepTag: t.KeepTag,
 		Rules: image.Public.Rules, Expect: image.Digest, Uploads: p.Uploads, Progress: progress.update, Log: p.Log,
+		Meter: t.Meter,
 	})
 	if err != nil {
 		return Result{}, err

@@ -16,6 +16,8 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/source/remote"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 )
 
 // Packer packs models and copies images. It is the same in the hub and in a Job.
@@ -64,6 +66,9 @@ type Task struct {
 	IsFirstImage bool
 	// HashAll asks for a result that is HashedAll, if that does not cost a read of the source.
 	HashAll bool
+	// Meter is that of publish.PackConfig, and Paused that of sources.Scope.
+	Meter  *flowmeter.Meter
+	Paused remote.PauseFunc
 
 	// annotated is the record in the object's annotation, or nil. Only its contents count.
 	annotated *record.Record
@@ -164,7 +169,7 @@ func (p *Packer) packFiles(
 		Source: source, Files: files, Target: target, Tag: t.To.Tag, Uploads: p.Uploads, InTurns: t.Nearby == nil, Described: layers.add,
 		StateDir: t.StateDir, Progress: progress.update, Finished: progress.finish, Warn: progress.warn, Log: p.Log,
 		Rules: t.Rules, Repeatable: t.Rules != model.Rules1, Expect: t.Expect, KeepTag: t.KeepTag, EarlierChecksums: contents.Checksums(),
-		AllowIncomplete: t.Source.AllowIncomplete, Nearby: t.Nearby,
+		AllowIncomplete: t.Source.AllowIncomplete, Nearby: t.Nearby, Meter: t.Meter,
 	}, progress)
 	if err = registries.WithAdvice(err); err != nil {
 		_, tagTaken := errors.AsType[*publish.TagError](err)
@@ -187,6 +192,7 @@ func (p *Packer) describeResult(ctx context.Context, t Task, target *registry.Re
 	image := packed.Image.Index.Digest
 	copied, err := p.copyImage(ctx, publish.CopyConfig{
 		From: target, To: target, Tag: image.String(), ToTag: t.To.Tag, StateDir: t.StateDir, Verbatim: true,
+		Meter: t.Meter,
 	}, func(Progress) {})
 	if err != nil {
 		return Result{}, err
@@ -232,7 +238,7 @@ func (p *Packer) packImage(ctx context.Context, t Task, target *registry.Reposit
 	}
 	copied, err := p.copyImage(ctx, publish.CopyConfig{
 		From: repo, To: target, Tag: desc.Digest.String(), ToTag: t.To.Tag, StateDir: t.StateDir,
-		Expect: t.Expect, KeepTag: t.KeepTag, CheckSize: t.checkSize,
+		Expect: t.Expect, KeepTag: t.KeepTag, CheckSize: t.checkSize, Meter: t.Meter,
 	}, report)
 	if err != nil {
 		return Result{}, err

@@ -48,7 +48,7 @@ func TestMaxBytes(t *testing.T) {
 	if err = errors.Join(errLayer, err, artifact.Tag(ctx, manifest, "v1")); err != nil {
 		t.Fatal(err)
 	}
-	open := func(context.Context, *v1alpha1.ModelSource, sources.ReadSecret) (publish.Source, error) {
+	open := func(context.Context, *v1alpha1.ModelSource, sources.Scope) (publish.Source, error) {
 		return file, nil
 	}
 	p := Packer{Registries: registries.NewClient(nil, nil), OpenSource: open}

@@ -24,8 +24,6 @@ import (
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/publish"
-	"github.com/shoal-project/shoal/internal/source/remote"
-	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 )
 
 // PodConfig configures the Pod of a packing Job.
@@ -68,12 +66,13 @@ func RunPod(ctx context.Context, cfg PodConfig) error {
 	defer p.Registries.Close()
 	p.Registries.Roles, p.Registries.BuiltIn = task.Roles, builtInClient(task, cfg.Token)
 
-	packCtx, stop := context.WithCancelCause(remote.OnPause(flowmeter.With(ctx, &hub.meter), hub.sourcePause.Note))
+	packCtx, stop := context.WithCancelCause(ctx)
 	var reporting sync.WaitGroup
 	reporting.Go(func() { hub.sendReports(packCtx, stop) })
 	result, err := p.Pack(packCtx, Task{
 		Namespace: task.Namespace, Source: &task.Spec.ModelSource, To: to, StateDir: cfg.State,
 		Rules: cmp.Or(task.Rules, model.Rules1), Expect: task.Expect, KeepTag: task.KeepTag, MaxBytes: task.Spec.MaxBytes,
+		Meter: &hub.meter, Paused: hub.sourcePause.Note,
 		annotated: &record.Record{Contents: task.Contents},
 	}, hub.setProgress)
 	if cause := context.Cause(packCtx); err != nil && cause != nil {

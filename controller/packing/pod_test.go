@@ -27,6 +27,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // oneFile is a source with one file.
@@ -36,7 +37,7 @@ func (f oneFile) List(context.Context) ([]model.File, error) {
 	return []model.File{{Path: "config.json", Size: int64(len(f))}}, nil
 }
 
-func (f oneFile) Open(_ context.Context, _ string, offset int64) (io.ReadCloser, error) {
+func (f oneFile) Open(_ context.Context, _ string, offset int64, _ readahead.Caller) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(f[offset:])), nil
 }
 
@@ -75,7 +76,7 @@ func preparePod(t *testing.T, source publish.Source, host string) (PodConfig, jo
 	task := newJobTask(md, 0, nil)
 	task.URL, task.Authority, task.Attempt = "https://"+hub.Listener.Addr().String()+ReportsPath+testUID, string(authority), "two"
 	cfg := PodConfig{Log: slog.New(slog.NewTextHandler(t.Output(), nil)), Task: filepath.Join(dir, "task"), Token: filepath.Join(dir, "token"), Secrets: dir, State: t.TempDir(), Sources: func(map[string]string) sources.OpenFunc {
-		return func(context.Context, *v1alpha1.ModelSource, func(context.Context) (map[string][]byte, error)) (publish.Source, error) {
+		return func(context.Context, *v1alpha1.ModelSource, sources.Scope) (publish.Source, error) {
 			return source, nil
 		}
 	}}

@@ -14,7 +14,6 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
@@ -61,10 +60,11 @@ func (p *Packer) list(ctx context.Context, t Task) (l listing, err error) {
 }
 
 func (p *Packer) openSource(ctx context.Context, t Task) (publish.Source, error) {
-	ctx = sourcescope.With(ctx, sourcescope.Scope{
-		Namespace: t.Namespace, Roles: p.Registries.Roles, Rules: t.Rules, CountRead: p.CountRead,
+	return p.OpenSource(ctx, t.Source, sources.Scope{
+		Namespace: t.Namespace, Roles: p.Registries.Roles, Rules: t.Rules,
+		Secret:    p.Registries.RefreshingSecret(t.Namespace, sources.SecretName(t.Source)),
+		CountRead: p.CountRead, Paused: t.Paused,
 	})
-	return p.OpenSource(ctx, t.Source, p.Registries.RefreshingSecret(t.Namespace, sources.SecretName(t.Source)))
 }
 
 func (p *Packer) resolveSource(ctx context.Context, t Task) (listing, error) {

@@ -18,13 +18,13 @@ func TestHiddenCommitIsNotGone(t *testing.T) {
 	hub := modelhubtest.Start(modelhubtest.Config{})
 	defer hub.Close()
 	refusals := 0
-	open := func(ctx context.Context, s *v1alpha1.ModelSource, secret sources.ReadSecret) (publish.Source, error) {
+	open := func(ctx context.Context, s *v1alpha1.ModelSource, scope sources.Scope) (publish.Source, error) {
 		hub.Restrict("o/m", modelhubtest.Public)
 		if refusals > 0 {
 			refusals--
 			hub.Restrict("o/m", modelhubtest.Private)
 		}
-		return sources.Opener{}.Open(ctx, s, secret)
+		return sources.Opener{}.Open(ctx, s, scope)
 	}
 	p := Packer{Registries: registries.NewClient(nil, nil), OpenSource: open}
 	defer p.Registries.Close()

@@ -18,6 +18,7 @@ import (
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/source/remote"
 )
 
 // This file gives a namespace the layers that the cluster has of the same commit (ADR 55). The source
@@ -71,7 +72,7 @@ func (p *Packer) packShared(
 		if t.ReadableCommit == commit {
 			return nil
 		}
-		return probeAll(ctx, cfg.Source, commit, cfg.Files)
+		return probeAll(ctx, cfg.Source, commit, cfg.Files, nil)
 	})
 	endTurn, err := p.Catalog.AwaitTurn(ctx, fmt.Sprint(of, commit, sources.Revision(nil, cfg.Files)), func() error {
 		err := checkAccess()
@@ -196,19 +197,21 @@ func (p *Packer) canBorrowMost(ctx context.Context, t Task, l listing) (bool, er
 	if missing >= sizeOf(l.files)/2 || err != nil {
 		return false, err
 	}
-	err = probeAll(ctx, l.source, l.revision, []model.File{largestOf(l.files)})
+	err = probeAll(ctx, l.source, l.revision, []model.File{largestOf(l.files)}, nil)
 	return err == nil, err
 }
 
 // prober is a source on a model hub.
 type prober interface {
 	// Probe returns an error unless the hub sends the first byte of a file.
-	Probe(ctx context.Context, commit, path string) error
+	Probe(ctx context.Context, commit, path string, paused remote.PauseFunc) error
 }
 
 // probeAll returns an error unless a source sends a byte of each file. Less is no proof: Hugging Face
 // shows everybody the list and the model card of a gated model.
-func probeAll(ctx context.Context, source publish.Source, commit string, files []model.File) error {
+func probeAll(
+	ctx context.Context, source publish.Source, commit string, files []model.File, paused remote.PauseFunc,
+) error {
 	hub, ok := source.(prober)
 	if !ok {
 		return errors.New("the source cannot send the beginning of a file")
@@ -217,7 +220,7 @@ func probeAll(ctx context.Context, source publish.Source, commit string, files [
 		if f.Size == 0 {
 			return nil
 		}
-		return hub.Probe(ctx, commit, f.Path)
+		return hub.Probe(ctx, commit, f.Path, paused)
 	})
 }
 

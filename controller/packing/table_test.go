@@ -26,6 +26,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/registryserver"
 	"github.com/shoal-project/shoal/internal/testkit/scratch"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // twoShards has the files a and b. Opening b waits for the result of last.
@@ -35,7 +36,7 @@ func (twoShards) List(context.Context) ([]model.File, error) {
 	return []model.File{{Path: "a", Size: minTableLayer}, {Path: "b", Size: minTableLayer + 1}}, nil
 }
 
-func (s twoShards) Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
+func (s twoShards) Open(ctx context.Context, path string, offset int64, _ readahead.Caller) (io.ReadCloser, error) {
 	if path == "a" {
 		return io.NopCloser(bytes.NewReader(make([]byte, minTableLayer-offset))), nil
 	}
@@ -119,7 +120,7 @@ func (l *lastProgress) awaitFirstShard(t *testing.T, p *Packer, r *watchedRegist
 
 func packerOf(t *testing.T, source publish.Source) *Packer {
 	p := &Packer{Registries: registries.NewClient(nil, nil)}
-	p.OpenSource = func(context.Context, *v1alpha1.ModelSource, sources.ReadSecret) (publish.Source, error) {
+	p.OpenSource = func(context.Context, *v1alpha1.ModelSource, sources.Scope) (publish.Source, error) {
 		return source, nil
 	}
 	t.Cleanup(p.Registries.Close)

@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/oci/digests"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // A revision changes although no byte does: a second upload gives new ETags, and a squashed history new
@@ -146,7 +147,7 @@ func (c Content) Compare(ctx context.Context, source publish.Source, files []mod
 	}
 	slices.SortStableFunc(left, func(a, b listedFile) int { return cmp.Compare(a.Size, b.Size) })
 	return concurrent.Each(ctx, left, parallelReads, func(ctx context.Context, f listedFile) error {
-		content, err := source.Open(ctx, f.Path, 0)
+		content, err := source.Open(ctx, f.Path, 0, readahead.Caller{})
 		if err != nil {
 			return err
 		}

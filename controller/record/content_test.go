@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // storedContent is the format of release 0.6.0, which later ones have to read. The image has one file: "a", with "old".
@@ -29,7 +30,7 @@ type oneFile struct {
 
 func (*oneFile) List(context.Context) ([]model.File, error) { return nil, errors.ErrUnsupported }
 
-func (f *oneFile) Open(context.Context, string, int64) (io.ReadCloser, error) {
+func (f *oneFile) Open(context.Context, string, int64, readahead.Caller) (io.ReadCloser, error) {
 	f.reads.Add(1)
 	return io.NopCloser(strings.NewReader(f.text)), nil
 }

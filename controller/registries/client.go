@@ -227,7 +227,7 @@ func (c *Client) PullConfig(ctx context.Context, namespace string, l Location) (
 	if err != nil {
 		return nil, err
 	}
-	found, err := LoginFromSecret(registry.WithRepository(ctx, l.Repository), data, l.Host)
+	found, err := LoginFromSecret(ctx, data, l.Host, l.Repository)
 	if err != nil {
 		return nil, &SecretError{fmt.Errorf("the Secret %s/%s %w", namespace, l.PullSecret, err)}
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/oci/registry"
 )
 
 // ImageLogins are the logins for preloadConfig.images. They travel in the docker configuration of a
@@ -46,7 +45,7 @@ func (c *Client) ImageLogins(
 		if err != nil {
 			continue // the member reports it
 		}
-		found, err := LoginFromSecret(registry.WithRepository(ctx, name.Repository), data, name.Host)
+		found, err := LoginFromSecret(ctx, data, name.Host, name.Repository)
 		if err != nil {
 			logins.Problem = fmt.Sprintf("the Secret %s/%s %v", namespace, p.ImagePullSecret, err)
 			continue

@@ -194,7 +194,7 @@ func secretLogin(ctx context.Context, read SecretReader, namespace string, l Loc
 	if _, hasLogins := data[corev1.DockerConfigJsonKey]; hasClientCert(data) && !hasLogins {
 		return auth.EmptyCredential, nil
 	}
-	found, err := findLogin(registry.WithRepository(ctx, l.Repository), data, l.Host)
+	found, err := findLogin(ctx, data, l.Host, l.Repository)
 	if err == nil && found == auth.EmptyCredential {
 		err = fmt.Errorf("has no credentials for the registry %s: create it with `kubectl create secret docker-registry --docker-server=%s`", l.Host, l.Host)
 	}
@@ -233,7 +233,9 @@ func (c *Client) clientTLS(ctx context.Context, read SecretReader, namespace str
 }
 
 // findLogin is LoginFromSecret, but the login may be a token, or empty.
-func findLogin(ctx context.Context, data map[string][]byte, host string) (auth.Credential, error) {
+func findLogin(
+	ctx context.Context, data map[string][]byte, host, repository string,
+) (auth.Credential, error) {
 	raw, ok := data[corev1.DockerConfigJsonKey]
 	if !ok {
 		return auth.EmptyCredential, fmt.Errorf("has no key %s: create it with `kubectl create secret docker-registry`", corev1.DockerConfigJsonKey)
@@ -242,14 +244,16 @@ func findLogin(ctx context.Context, data map[string][]byte, host string) (auth.C
 	if err != nil {
 		return auth.EmptyCredential, fmt.Errorf("has a key %s that %w", corev1.DockerConfigJsonKey, err)
 	}
-	return find(ctx, host)
+	return find(ctx, host, repository)
 }
 
 // LoginFromSecret returns the user and password for a registry from the data of a Secret of the type
 // kubernetes.io/dockerconfigjson. The text of the error continues a sentence that begins with the Secret's name, as in
 // "the Secret default/pull has no key .dockerconfigjson". It quotes nothing of the Secret's content.
-func LoginFromSecret(ctx context.Context, data map[string][]byte, host string) (auth.Credential, error) {
-	found, err := findLogin(ctx, data, host)
+func LoginFromSecret(
+	ctx context.Context, data map[string][]byte, host, repository string,
+) (auth.Credential, error) {
+	found, err := findLogin(ctx, data, host, repository)
 	switch {
 	case err != nil:
 		return auth.EmptyCredential, err

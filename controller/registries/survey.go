@@ -15,7 +15,6 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/concurrent"
@@ -99,11 +98,6 @@ func TakeSurvey(ctx context.Context, cfg SurveyConfig, md *v1alpha1.ModelDistrib
 	defer s.client.Close()
 	// The roles are those of the caller, not the hub's. They go only to the cloud's own endpoints.
 	s.client.Roles = cloud.Policy{Namespaces: []string{md.Namespace}}
-	scope := sourcescope.Scope{Namespace: md.Namespace, Roles: s.client.Roles}
-	if md.Status.Digest != "" {
-		scope.Rules = cmp.Or(model.Rules(md.Status.PackingRules), model.Rules1)
-	}
-	ctx = sourcescope.With(ctx, scope)
 	s.ConflictsWith = ConflictingDistribution(md, all)
 	if s.Order = slices.Clone(cfg.Order); len(s.Order) == 0 {
 		s.Order = PackOrder(s.locations, sources.Region(&md.Spec.ModelSource))
@@ -236,7 +230,14 @@ func (s *surveyor) addBlobs(blobs []ocispec.Descriptor) {
 
 func (s *surveyor) listSourceFiles(ctx context.Context) error {
 	spec := &s.md.Spec.ModelSource
-	source, err := s.cfg.OpenSource(ctx, spec, s.client.RefreshingSecret(s.md.Namespace, sources.SecretName(spec)))
+	scope := sources.Scope{
+		Namespace: s.md.Namespace, Roles: s.client.Roles,
+		Secret: s.client.RefreshingSecret(s.md.Namespace, sources.SecretName(spec)),
+	}
+	if s.md.Status.Digest != "" {
+		scope.Rules = cmp.Or(model.Rules(s.md.Status.PackingRules), model.Rules1)
+	}
+	source, err := s.cfg.OpenSource(ctx, spec, scope)
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/internal/sourcescope"
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/testkit/azuretest"
@@ -50,10 +49,12 @@ func TestLoginsOfGCSAndAzure(t *testing.T) {
 			}
 			cloudtest.Intercept(t, hosts)
 
-			ctx := sourcescope.With(wait.Context(t), sourcescope.Scope{Namespace: cmp.Or(c.namespace, "allowed"), Roles: policy})
-			src, err := Opener{}.Open(ctx, &spec, func(context.Context) (map[string][]byte, error) {
+			ctx := wait.Context(t)
+			scope := Scope{Namespace: cmp.Or(c.namespace, "allowed"), Roles: policy}
+			scope.Secret = func(context.Context) (map[string][]byte, error) {
 				return map[string][]byte{c.field: []byte(c.value)}, nil
-			})
+			}
+			src, err := Opener{}.Open(ctx, &spec, scope)
 			if err == nil {
 				_, err = src.List(ctx)
 			}

@@ -53,7 +53,7 @@ func TestModelHubs(t *testing.T) {
 		spec.Exclude = []v1alpha1.Glob{"*.md"}
 		data := map[string][]byte{"token": []byte(modelhubtest.Token + "\n")}
 		secret := func(context.Context) (map[string][]byte, error) { return data, nil }
-		packed, err := (Opener{}).Open(wait.Context(t), &spec, secret)
+		packed, err := (Opener{}).Open(wait.Context(t), &spec, Scope{Secret: secret})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -67,7 +67,7 @@ func TestModelHubs(t *testing.T) {
 			t.Errorf("%s by the controller: %v, %v", url, files, err)
 		}
 		data = map[string][]byte{"password": nil}
-		if _, err := (Opener{}).Open(wait.Context(t), &spec, secret); err == nil || !strings.Contains(err.Error(), "the Secret hub has no access token") {
+		if _, err := (Opener{}).Open(wait.Context(t), &spec, Scope{Secret: secret}); err == nil || !strings.Contains(err.Error(), "the Secret hub has no access token") {
 			t.Errorf("%s without a token: %v", url, err)
 		}
 	}
@@ -105,7 +105,7 @@ func TestVolume(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			spec := &v1alpha1.ModelSource{PVC: &v1alpha1.PVCSource{ClaimName: "checkpoints", Path: tc.path}, Exclude: []v1alpha1.Glob{"optimizer*"}}
 			var files []model.File
-			src, err := (Opener{Volume: tc.mount}).Open(wait.Context(t), spec, nil)
+			src, err := (Opener{Volume: tc.mount}).Open(wait.Context(t), spec, Scope{})
 			if err == nil {
 				files, err = src.List(wait.Context(t))
 			}
@@ -175,7 +175,7 @@ func TestSameLayers(t *testing.T) {
 		"s3":     {S3: &v1alpha1.S3Source{Region: "us-east-1", Bucket: "models", Path: "/m/", Endpoint: v1alpha1.Endpoint(s3Server.URL), Secret: "s"}},
 		"hub":    {HuggingFace: &v1alpha1.HuggingFaceSource{Model: "Qwen/Qwen3-8B", Endpoint: v1alpha1.Endpoint(hubs.HuggingFace)}},
 	} {
-		src, err := Opener{Volume: folder}.Open(wait.Context(t), &spec, secret)
+		src, err := Opener{Volume: folder}.Open(wait.Context(t), &spec, Scope{Secret: secret})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -228,9 +228,9 @@ func TestKeysOfTokens(t *testing.T) {
 		if tc.key != "" {
 			SetSecretName(spec, "hub")
 		}
-		opened, err := (Opener{}).Open(wait.Context(t), spec, func(context.Context) (map[string][]byte, error) {
+		opened, err := (Opener{}).Open(wait.Context(t), spec, Scope{Secret: func(context.Context) (map[string][]byte, error) {
 			return map[string][]byte{"token": nil, tc.key: []byte(modelhubtest.Token)}, nil
-		})
+		}})
 		if err == nil {
 			_, err = opened.List(wait.Context(t))
 			opened.(interface{ Close() }).Close()

@@ -62,7 +62,7 @@ func TestRegistryObjectsAreNoModel(t *testing.T) {
 	}
 	for _, path := range []v1alpha1.Path{"qwen", "", "shoal", "shoal/docker/registry/v2/blobs", blob} {
 		at := &v1alpha1.S3Source{Endpoint: v1alpha1.Endpoint(front.URL), Bucket: "alias", Path: path, Secret: "s"}
-		source, err := Opener{}.Open(wait.Context(t), &v1alpha1.ModelSource{S3: at}, secret)
+		source, err := Opener{}.Open(wait.Context(t), &v1alpha1.ModelSource{S3: at}, Scope{Secret: secret})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,7 +17,7 @@ import (
 )
 
 // OpenFunc opens a source, as Opener.Open does.
-type OpenFunc func(ctx context.Context, s *v1alpha1.ModelSource, secret ReadSecret) (publish.Source, error)
+type OpenFunc func(ctx context.Context, s *v1alpha1.ModelSource, scope Scope) (publish.Source, error)
 
 // Error means that a packing failed because of its source: another registry would not help.
 type Error struct{ Err error }

@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/source"
 	"github.com/shoal-project/shoal/internal/source/folder"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // volume is a folder in the volume of a PersistentVolumeClaim.
@@ -71,8 +72,10 @@ func (v *volume) List(ctx context.Context) ([]model.File, error) {
 }
 
 // Open implements publish.Source.
-func (v *volume) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
-	r, err := v.Source.Open(ctx, name, offset)
+func (v *volume) Open(
+	ctx context.Context, name string, offset int64, caller readahead.Caller,
+) (io.ReadCloser, error) {
+	r, err := v.Source.Open(ctx, name, offset, caller)
 	return r, v.explain(err)
 }
 

@@ -115,7 +115,7 @@ func TestECRLogin(t *testing.T) {
 			{host, "ecr-1"}, {host, "ecr-2"}, {host + ".test", ""}, {"123456789012.dkr.ecr.s3-us-west-2.amazonaws.com", ""},
 			{"123456789012.dkr-ecr.eu-west-1.on.aws", "ecr-3"}, {"123456789012.lambda-url.eu-west-1.on.aws", ""},
 		} {
-			if got, err := find(wait.Context(t), c.host); err != nil || got.Password != c.want {
+			if got, err := find(wait.Context(t), c.host, "m"); err != nil || got.Password != c.want {
 				t.Errorf("%s, %s: %q, %v", identity, c.host, got.Password, err)
 			}
 		}

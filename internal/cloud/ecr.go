@@ -78,14 +78,14 @@ func (a *AWS) requestECRLogin(ctx context.Context, options func(*ecr.Options)) (
 
 // UserLogins finds the logins of a command's user: those of docker's configuration, and otherwise
 // temporary ones for ECR. They are for registries that are reached by verified HTTPS.
-func UserLogins() (auth.CredentialFunc, error) {
+func UserLogins() (registry.Logins, error) {
 	docker, err := registry.DockerLogins()
 	if err != nil {
 		return nil, err
 	}
 	var chain AWS
-	return func(ctx context.Context, host string) (auth.Credential, error) {
-		if found, err := docker(ctx, host); err != nil || found != auth.EmptyCredential {
+	return func(ctx context.Context, host, repository string) (auth.Credential, error) {
+		if found, err := docker(ctx, host, repository); err != nil || found != auth.EmptyCredential {
 			return found, err
 		}
 		return chain.ECRLogin(ctx, host)

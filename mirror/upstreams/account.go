@@ -141,52 +141,61 @@ type ACR func(instance, registry string) (auth.CredentialFunc, error)
 
 // credentialsFor is credentials for one repository. A fleet's registry has the models of all
 // namespaces, so it must work without rights for the node's role, which any Pod can get.
-func (u *Client) credentialsFor(repo Repository) auth.CredentialFunc {
+func (u *Client) credentialsFor(repo Repository) registry.Logins {
 	find := u.credentials(repo.account)
 	if !repo.account.usesRole() || !fleetregistry.IsReserved(repo.Name) {
 		return find
 	}
-	return func(ctx context.Context, asked string) (auth.Credential, error) {
+	return func(ctx context.Context, asked, repository string) (auth.Credential, error) {
 		if err := cloud.CheckPodIdentity(ctx, u.cfg.Name); err != nil {
 			return auth.EmptyCredential, err
 		}
-		return find(ctx, asked)
+		return find(ctx, asked, repository)
 	}
 }
 
 // credentials finds the credentials of an account. Only the upstream's own host gets them.
-func (u *Client) credentials(a Account) auth.CredentialFunc {
+func (u *Client) credentials(a Account) registry.Logins {
 	switch a {
 	case OwnAccount:
 		return u.cfg.Credential
 	case Anonymous:
-		return auth.StaticCredential("", auth.EmptyCredential)
+		return noLogins
 	}
 	host, _, _ := strings.Cut(u.cfg.Registry, "/")
-	return func(ctx context.Context, asked string) (auth.Credential, error) {
+	return func(ctx context.Context, asked, repository string) (auth.Credential, error) {
 		if !registry.SameHost(asked, host) {
 			return auth.EmptyCredential, nil
 		}
 		if instance, ok := strings.CutPrefix(string(a), ACRPrefix); ok {
-			return u.acrCredential(ctx, instance, host)
+			return u.acrCredential(ctx, instance, host, repository)
 		}
 		if a == ECRAccount {
-			return u.ecrCredential(ctx, host)
+			return u.ecrCredential(ctx, host, repository)
 		}
 		return u.logins.credential(a)
 	}
 }
 
+// noLogins implements registry.Logins.
+func noLogins(context.Context, string, string) (auth.Credential, error) {
+	return auth.EmptyCredential, nil
+}
+
 // configuredCredential returns the mirror's configured credentials for the upstream, which may be empty.
-func (u *Client) configuredCredential(ctx context.Context, host string) (auth.Credential, error) {
-	found, err := u.cfg.Credential(ctx, host)
+func (u *Client) configuredCredential(
+	ctx context.Context, host, repository string,
+) (auth.Credential, error) {
+	found, err := u.cfg.Credential(ctx, host, repository)
 	u.hasLogin.Store(found != auth.EmptyCredential)
 	return found, err
 }
 
 // ecrCredential returns the mirror's configured credentials for the upstream, or else those of its role.
-func (u *Client) ecrCredential(ctx context.Context, host string) (auth.Credential, error) {
-	found, err := u.configuredCredential(ctx, host)
+func (u *Client) ecrCredential(
+	ctx context.Context, host, repository string,
+) (auth.Credential, error) {
+	found, err := u.configuredCredential(ctx, host, repository)
 	if err != nil || found != auth.EmptyCredential || u.logins.ecr == nil {
 		return found, err
 	}
@@ -196,8 +205,10 @@ func (u *Client) ecrCredential(ctx context.Context, host string) (auth.Credentia
 // acrCredential returns the mirror's configured credentials for the upstream, or else temporary ones of an ACR
 // instance. If the mirror has no role, or the role lacks rights, it returns empty credentials: the image may be
 // public. If the registry then refuses, the error names both causes (see noRole).
-func (u *Client) acrCredential(ctx context.Context, instance, host string) (auth.Credential, error) {
-	if found, err := u.configuredCredential(ctx, host); err != nil || found != auth.EmptyCredential {
+func (u *Client) acrCredential(
+	ctx context.Context, instance, host, repository string,
+) (auth.Credential, error) {
+	if found, err := u.configuredCredential(ctx, host, repository); err != nil || found != auth.EmptyCredential {
 		return found, err
 	}
 	if u.acr == nil {

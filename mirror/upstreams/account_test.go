@@ -39,7 +39,7 @@ func TestLoginForDockerHub(t *testing.T) {
 	u := &Client{cfg: Upstream{Registry: "docker.io"}, logins: NewLogins(nil)}
 	find := u.credentials(u.logins.AccountFor(ClusterPrefix, wire.Login{Username: "u"}, time.Now()))
 	for host, want := range map[string]string{"registry-1.docker.io": "u", "other.test": ""} {
-		if got, err := find(wait.Context(t), host); err != nil || got.Username != want {
+		if got, err := find(wait.Context(t), host, "m"); err != nil || got.Username != want {
 			t.Errorf("%s: %q, %v", host, got.Username, err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,7 +16,6 @@ import (
 	"github.com/opencontainers/image-spec/specs-go"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 	"golang.org/x/time/rate"
-	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/store"
@@ -39,7 +39,7 @@ type Upstream struct {
 	// Direct is set for Shoal's built-in registry, which is reached without a proxy.
 	Direct bool
 	// Credential finds the mirror's own credentials; for nil, see SetConfig.ChecksNodes.
-	Credential auth.CredentialFunc
+	Credential registry.Logins
 	// BytesPerSecond limits how fast blobs are read from this upstream, all fills together; 0 means no limit.
 	BytesPerSecond int64
 
@@ -158,9 +158,12 @@ func (u *Client) newClient(repo Repository) (*registry.Repository, error) {
 	if repo.account == OwnAccount && u.cfg.OwnTLS != nil {
 		config = u.cfg.OwnTLS
 	}
-	return registry.Open(u.cfg.Registry+"/"+repo.Name, registry.Config{
-		PlainHTTP: u.cfg.PlainHTTP, TLS: config, Credential: u.credentialsFor(repo), OnlyHTTPS: u.cfg.onlyFromReplicas && !u.cfg.PlainHTTP,
-		Retry: u.retry, Stall: u.stall, Liveness: u.live, Limiter: u.Limit, UserAgent: "shoal-mirror",
+	reference := u.cfg.Registry + "/" + repo.Name
+	_, path, _ := strings.Cut(reference, "/") // with the prefix of the registry's address
+	return registry.Open(reference, registry.Config{
+		PlainHTTP: u.cfg.PlainHTTP, TLS: config, Credential: u.credentialsFor(repo).For(path),
+		OnlyHTTPS: u.cfg.onlyFromReplicas && !u.cfg.PlainHTTP,
+		Retry:     u.retry, Stall: u.stall, Liveness: u.live, Limiter: u.Limit, UserAgent: "shoal-mirror",
 		Direct: u.cfg.Direct, Help: helpFor(u.cfg.Name),
 	})
 }

@@ -55,7 +55,7 @@ func TestRefusalNamesTheLoginThatWasSent(t *testing.T) {
 		"correct them in mirror.upstreams": {Username: "configured", Password: "p"},
 	} {
 		set, err := NewSet(SetConfig{
-			Upstreams: []Upstream{{Name: "reg.test", Registry: web.Listener.Addr().String(), PlainHTTP: true, Credential: login(configured)}},
+			Upstreams: []Upstream{{Name: "reg.test", Registry: web.Listener.Addr().String(), PlainHTTP: true, Credential: registry.ByHost(login(configured))}},
 			Parallel:  1, Retry: registry.Retry{Tries: 1}, Logins: NewLogins(ofRole),
 			ACR: func(string, string) (auth.CredentialFunc, error) { return ofRole, nil },
 		})

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
 )
 
@@ -37,9 +36,8 @@ func TestLogins(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		ctx := registry.WithRepository(wait.Context(t), "cache/red/model")
 		for host, want := range map[string]string{"b.test": password, "other.test": ""} {
-			if got, err := all[0].Credential(ctx, host); err != nil || got.Password != want {
+			if got, err := all[0].Credential(wait.Context(t), host, "cache/red/model"); err != nil || got.Password != want {
 				t.Errorf("%s: %s gets %q, %v; want %q", entry, host, got.Password, err, want)
 			}
 		}

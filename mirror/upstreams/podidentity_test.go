@@ -52,7 +52,7 @@ func TestFleetNeedsPodIdentity(t *testing.T) {
 			set, err := NewSet(SetConfig{
 				Upstreams: []Upstream{{
 					Name: c.host, Registry: web.Listener.Addr().String(), PlainHTTP: true,
-					Credential: auth.StaticCredential("", auth.EmptyCredential),
+					Credential: registry.ByHost(auth.StaticCredential("", auth.EmptyCredential)),
 				}},
 				Parallel: 1, Retry: registry.Retry{Tries: 1}, Logins: NewLogins(new(cloud.AWS).ECRLogin),
 				ACR: func(string, string) (auth.CredentialFunc, error) { return ofInstance, nil },

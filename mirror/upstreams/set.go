@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"oras.land/oras-go/v2/registry/remote/auth"
-
 	"github.com/shoal-project/shoal/internal/disk"
 	"github.com/shoal-project/shoal/internal/model/draft"
 	"github.com/shoal-project/shoal/internal/oci/registry"
@@ -107,7 +105,7 @@ func (u *Set) add(cfg Upstream) error {
 			return fmt.Errorf("upstream %s: %w", cfg.Name, err)
 		}
 	default:
-		cfg.Credential, cfg.skipsDockerLogins = auth.StaticCredential("", auth.EmptyCredential), true
+		cfg.Credential, cfg.skipsDockerLogins = noLogins, true
 	}
 	up := u.open(cfg)
 	if _, err := up.Client(Repository{Upstream: cfg.Name, Name: "check"}); err != nil {
@@ -234,7 +232,7 @@ func shareNamed(wanted map[string][]string, served func(string) bool, limit int)
 
 // configOfNamed says how the mirror reaches a registry that only replicas name.
 func (u *Set) configOfNamed(name string) Upstream {
-	cfg := Upstream{Name: name, Registry: name, Credential: auth.StaticCredential("", auth.EmptyCredential), onlyFromReplicas: true}
+	cfg := Upstream{Name: name, Registry: name, Credential: noLogins, onlyFromReplicas: true}
 	if at, ok := u.cfg.Reach[name]; ok {
 		cfg.Registry, cfg.PlainHTTP, cfg.TLS = at.Registry, at.PlainHTTP, at.TLS
 	}

@@ -25,7 +25,7 @@ import (
 func newTestSet(t *testing.T, address string) *Set {
 	t.Helper()
 	set, err := NewSet(SetConfig{
-		Upstreams: []Upstream{{Name: "reg.example.com", Registry: address, PlainHTTP: true, Credential: auth.StaticCredential("", auth.EmptyCredential)}},
+		Upstreams: []Upstream{{Name: "reg.example.com", Registry: address, PlainHTTP: true, Credential: registry.ByHost(auth.StaticCredential("", auth.EmptyCredential))}},
 		Parallel:  1, Retry: registry.Retry{Tries: 1}, File: filepath.Join(t.TempDir(), "registries.json"),
 		Writer: background.NewFiles(slog.New(slog.DiscardHandler)),
 	})

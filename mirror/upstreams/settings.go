@@ -169,7 +169,7 @@ func (o *Opener) open(e Entry) (up Upstream, err error) {
 		if err != nil {
 			return up, fmt.Errorf("acr: %w", err)
 		}
-		up.Credential = login.For(host)
+		up.Credential = registry.ByHost(login.For(host))
 	}
 	if at, ok := o.Addresses()[e.Name]; ok && up.Registry == e.Name {
 		up.Registry, up.PlainHTTP = at.Registry, at.PlainHTTP
@@ -181,7 +181,7 @@ func (o *Opener) open(e Entry) (up Upstream, err error) {
 }
 
 // ecrLogin returns the logins of the mirror's role for an entry that is reached at location.
-func ecrLogin(e Entry, location string) (auth.CredentialFunc, error) {
+func ecrLogin(e Entry, location string) (registry.Logins, error) {
 	switch {
 	case e.Credentials != "" || e.ACR != nil:
 		return nil, errors.New("credentials, acr and ecr exclude each other: give one")
@@ -192,7 +192,7 @@ func ecrLogin(e Entry, location string) (auth.CredentialFunc, error) {
 	}
 	host, _, _ := strings.Cut(location, "/")
 	var chain cloud.AWS
-	return func(ctx context.Context, asked string) (auth.Credential, error) {
+	return func(ctx context.Context, asked, _ string) (auth.Credential, error) {
 		if !registry.SameHost(asked, host) {
 			return auth.EmptyCredential, nil
 		}
@@ -202,13 +202,12 @@ func ecrLogin(e Entry, location string) (auth.CredentialFunc, error) {
 
 // orByName returns the credentials for a registry's address, or else those for its name: a pull Secret is usually made for
 // the name in image references.
-func orByName(find auth.CredentialFunc, location, name string) auth.CredentialFunc {
+func orByName(find registry.Logins, location, name string) registry.Logins {
 	host, prefix, _ := strings.Cut(location, "/")
-	return func(ctx context.Context, asked string) (auth.Credential, error) {
-		found, err := find(ctx, asked)
+	return func(ctx context.Context, asked, repository string) (auth.Credential, error) {
+		found, err := find(ctx, asked, repository)
 		if err == nil && found == auth.EmptyCredential && registry.SameHost(asked, host) {
-			repository := strings.TrimPrefix(registry.RepositoryFrom(ctx), prefix+"/")
-			return find(registry.WithRepository(ctx, repository), name)
+			return find(ctx, name, strings.TrimPrefix(repository, prefix+"/"))
 		}
 		return found, err
 	}

@@ -155,7 +155,7 @@ func (v *Volume) parseInline(ctx context.Context, attributes, secrets map[string
 	if err != nil {
 		return fmt.Errorf("the Secret of nodePublishSecretRef %w", err)
 	}
-	login, err := find(registry.WithRepository(ctx, ref.Repository), ref.Registry)
+	login, err := find(ctx, ref.Registry, ref.Repository)
 	if err != nil {
 		return fmt.Errorf("the Secret of nodePublishSecretRef %w", err)
 	}

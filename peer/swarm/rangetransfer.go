@@ -241,8 +241,9 @@ type otherNode struct {
 	addr        string
 	stallTime   time.Duration
 	link        *pace.Link
-	busy        int  // 0 if the node may not decline
-	isFast      bool // this node is; see wakeRarely
+	transfer    *pace.Transfer // nil if a slow connection is not replaced
+	busy        int            // 0 if the node may not decline
+	isFast      bool           // this node is; see wakeRarely
 }
 
 // nodeInOtherZone returns the holder of an import.
@@ -268,7 +269,7 @@ func (s *Session) neighbour(addr string, crowded bool) otherNode {
 func (s *Session) readFromNode(ctx context.Context, from otherNode, run ranges.Run, way ranges.Way,
 	received func(n int64, now time.Time),
 ) (rest ranges.Run, err error) {
-	ctx = pace.WithTransfer(ctx, new(pace.Transfer))
+	from.transfer = new(pace.Transfer)
 	rest, err = s.readRun(ctx, from, run, way, received)
 	if errors.Is(err, pace.ErrSlow) {
 		return s.readRun(ctx, from, rest, way, received)
@@ -286,7 +287,7 @@ func (n otherNode) newRequest(ctx context.Context, method string, run ranges.Run
 
 // Range implements ranges.Holder.
 func (n otherNode) Range(ctx context.Context, off, length int64) (io.ReadCloser, error) {
-	ctx, watch := pace.Start(ctx, n.link, pace.TransferOf(ctx), n.stallTime)
+	ctx, watch := pace.Start(ctx, n.link, n.transfer, n.stallTime)
 	var conn net.Conn
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn = got.Conn }})
 	watch.Wait()
@@ -298,7 +299,7 @@ func (n otherNode) Range(ctx context.Context, off, length int64) (io.ReadCloser,
 	if n.isFast {
 		resp.Body = wakeRarely(resp.Body, length, conn)
 	}
-	return pace.Answer(ctx, resp, n.http), nil
+	return watch.Answer(resp, n.http), nil
 }
 
 func (n otherNode) requestRange(ctx context.Context, off, length int64) (*http.Response, error) {

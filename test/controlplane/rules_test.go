@@ -15,6 +15,7 @@ import (
 	applycorev1 "k8s.io/client-go/applyconfigurations/core/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
+	ctrlclient "sigs.k8s.io/controller-runtime/pkg/client"
 
 	"github.com/shoal-project/shoal/internal/kube/extrameta"
 )
@@ -93,8 +94,13 @@ func TestNewObjectsGetMetadata(t *testing.T) {
 		if want := "map[own:yes team:ml] map[owner:a] map[key:[0 255]]"; err != nil || fmt.Sprint(got.Labels, got.Annotations, got.Data) != want {
 			t.Errorf("%s: %v, want %s: %v", encoding, got, want, err)
 		}
-		got, err = client.CoreV1().Secrets("default").Create(extrameta.Without(within(t)), secret, dry)
-		if err != nil || len(got.Labels) != 1 {
+		writer, err := ctrlclient.New(config, ctrlclient.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got = secret.DeepCopy()
+		got.Namespace = "default"
+		if err := extrameta.DryRun(within(t), writer, got); err != nil || len(got.Labels) != 1 {
 			t.Errorf("%s, without metadata: %v: %v", encoding, got, err)
 		}
 		apply := metav1.ApplyOptions{DryRun: dry.DryRun, FieldManager: "test"}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/source/modelhub"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // hubRelay lets a test cluster, which has no route to the outside, read a model hub. It counts the bytes of each
@@ -131,7 +132,7 @@ func TestHubRelay(t *testing.T) {
 	_, err = source.List(within(t))
 	must(t, err)
 	for name, want := range model.files {
-		file, err := source.Open(within(t), name, 0)
+		file, err := source.Open(within(t), name, 0, readahead.Caller{})
 		must(t, err)
 		got, err := io.ReadAll(file)
 		file.Close()

@@ -161,7 +161,7 @@ func (r *Reader) request(ctx context.Context, addr string, f *file) error {
 		}
 		return watch.Explain(err)
 	}
-	body := pace.Answer(ctx, resp, r.transport)
+	body := watch.Answer(resp, r.transport)
 	rest := bufio.NewReader(body)
 	switch {
 	case resp.StatusCode == http.StatusForbidden:

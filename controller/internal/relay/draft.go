@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/draft"
 	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/source/remote"
 )
 
 const (
@@ -28,7 +29,9 @@ const (
 type Source interface {
 	// OpenRange returns n bytes of a file. It may keep a small file in memory, and requests no other bytes of a large
 	// one. If the server ignores ranges for that, the error of Read is errors.ErrUnsupported.
-	OpenRange(ctx context.Context, path string, offset, n int64) (io.ReadCloser, error)
+	OpenRange(
+		ctx context.Context, path string, offset, n int64, paused remote.PauseFunc,
+	) (io.ReadCloser, error)
 	// KeptBytes returns the size of the files in memory.
 	KeptBytes() int64
 }
@@ -108,7 +111,7 @@ func sha256Of(ctx context.Context, source Source, f model.File) (digest.Digest, 
 	if publish.LacksHash(f) {
 		return "", Unsuited(fmt.Sprintf("its source lists no checksum for %.200q", f.Path))
 	}
-	content, err := source.OpenRange(ctx, f.Path, 0, f.Size)
+	content, err := source.OpenRange(ctx, f.Path, 0, f.Size, nil)
 	if err != nil {
 		return "", err
 	}
@@ -121,7 +124,7 @@ func checkRanges(ctx context.Context, source Source, f model.File) error {
 	if f.Size == 0 {
 		return nil
 	}
-	content, err := source.OpenRange(ctx, f.Path, min(f.Size-1, 1), 1)
+	content, err := source.OpenRange(ctx, f.Path, min(f.Size-1, 1), 1, nil)
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/shoal-project/shoal/internal/model/draft"
 	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/internal/source/modelhub"
-	"github.com/shoal-project/shoal/internal/source/remote"
 )
 
 // Path is where the Relay has to be served. The id of a draft follows it, and then its repository.
@@ -100,7 +99,7 @@ func (s *sourceFile) Wait(ctx context.Context, _ int64) error {
 		return err
 	}
 	s.first = make([]byte, min(n, 1))
-	s.content, err = s.offer.source.OpenRange(remote.OnPause(ctx, s.offer.pause.Note), s.file.Path, off, n)
+	s.content, err = s.offer.source.OpenRange(ctx, s.file.Path, off, n, s.offer.pause.Note)
 	if err == nil {
 		_, err = io.ReadFull(s.content, s.first)
 	}

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer/protobuf"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes/scheme"
+	"sigs.k8s.io/controller-runtime/pkg/client"
 )
 
 // Wrap returns a transport that adds the metadata to each object that is created or applied through it. It is meant
@@ -27,9 +28,10 @@ func (c Config) Wrap(next http.RoundTripper) http.RoundTripper {
 
 type withoutKey struct{}
 
-// Without returns a context whose requests get no metadata. It is for the dry run of an object that another program
-// will create.
-func Without(ctx context.Context) context.Context { return context.WithValue(ctx, withoutKey{}, true) }
+// DryRun asks whether another program could create an object, which therefore gets no metadata.
+func DryRun(ctx context.Context, c client.Writer, object client.Object) error {
+	return c.Create(context.WithValue(ctx, withoutKey{}, true), object, client.DryRunAll)
+}
 
 type transport struct {
 	cfg  Config

@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/oci/upload"
 	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // blobStream implements upload.Stream for a blob of another repository.
@@ -24,6 +25,7 @@ type blobStream struct {
 	blobs blobOpener // reads from
 	desc  ocispec.Descriptor
 	state *blobState
+	meter *flowmeter.Meter // may be nil
 	at    int64
 	sum   hash.Hash
 	body  io.ReadCloser
@@ -31,30 +33,31 @@ type blobStream struct {
 
 // markAt returns the mark for a position of the blob. sum is the state of its hash, nil at byte 0.
 func (s blobStream) markAt(at int64, sum []byte) *upload.Mark {
-	open := func(ctx context.Context) (upload.Stream, error) {
-		next := &blobStream{from: s.from, blobs: s.blobs, desc: s.desc, state: s.state, at: at, sum: s.desc.Digest.Algorithm().Hash()}
+	open := func(ctx context.Context, caller readahead.Caller) (upload.Stream, error) {
+		next := &blobStream{
+			from: s.from, blobs: s.blobs, desc: s.desc, state: s.state, meter: s.meter,
+			at: at, sum: s.desc.Digest.Algorithm().Hash(),
+		}
 		if at < 0 || at > s.desc.Size || at > 0 && unmarshalHash(next.sum, sum) != nil {
 			return nil, &upload.DamagedError{Err: errors.New("the saved position does not fit the blob")}
 		}
-		meter := flowmeter.From(ctx)
-		meter.Begin(flowmeter.Reading)
-		defer meter.End(flowmeter.Reading)
+		s.meter.Begin(flowmeter.Reading)
+		defer s.meter.End(flowmeter.Reading)
 		var err error
-		next.body, err = s.blobs.openFrom(ctx, s.desc, at)
+		next.body, err = s.blobs.openFrom(ctx, s.desc, at, caller)
 		return next, err
 	}
 	return &upload.Mark{At: at, Open: open, Save: s.state.saver(at, sum)}
 }
 
-func (s *blobStream) Fill(ctx context.Context, buf []byte) (int, error) {
-	meter := flowmeter.From(ctx)
-	meter.Begin(flowmeter.Reading)
+func (s *blobStream) Fill(_ context.Context, buf []byte) (int, error) {
+	s.meter.Begin(flowmeter.Reading)
 	n, err := io.ReadFull(s.body, buf[:min(int64(len(buf)), s.desc.Size-s.at)])
-	meter.End(flowmeter.Reading)
-	meter.CountBytes(flowmeter.Reading, n)
-	meter.Begin(flowmeter.Hashing)
+	s.meter.End(flowmeter.Reading)
+	s.meter.CountBytes(flowmeter.Reading, n)
+	s.meter.Begin(flowmeter.Hashing)
 	s.sum.Write(buf[:n])
-	meter.End(flowmeter.Hashing)
+	s.meter.End(flowmeter.Hashing)
 	s.at += int64(n)
 	return n, err
 }

@@ -11,7 +11,9 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/oci/upload"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // Lender is an image in another repository of the target's registry, whose layers spare Pack the
@@ -81,7 +83,9 @@ func (l Lender) List(context.Context) (files []model.File, _ error) {
 }
 
 // Open implements Source.
-func (l Lender) Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
+func (l Lender) Open(
+	ctx context.Context, path string, offset int64, caller readahead.Caller,
+) (io.ReadCloser, error) {
 	for _, layer := range l.Image.Layers {
 		i, found := slices.BinarySearchFunc(layer.Files, path, func(f model.TarFile, path string) int {
 			return strings.Compare(f.Path, path)
@@ -93,7 +97,8 @@ func (l Lender) Open(ctx context.Context, path string, offset int64) (io.ReadClo
 		if offset == f.Size { // a range cannot be empty
 			return io.NopCloser(strings.NewReader("")), nil
 		}
-		return l.Repository.OpenRange(ctx, blobsOf(layer)[0], f.Offset+offset, f.Size-offset)
+		options := registry.ReadOptions{Throttled: caller.Throttled}
+		return l.Repository.OpenRangeWith(ctx, blobsOf(layer)[0], f.Offset+offset, f.Size-offset, options)
 	}
 	return nil, errors.New("the image has no such file")
 }
@@ -128,6 +133,7 @@ func (p *packer) borrowLayer(ctx context.Context, i int, lent lentLayer, state *
 		return p.uploadLayer(ctx, i, lent, state)
 	}
 	stream := newLayerStream(lent, p.layers[i], p.groups[i], new(streamCounts))
+	stream.meter, stream.ahead.caller = p.meter, p.caller
 	defer stream.close()
 	for buf := make([]byte, upload.Block); stream.at < stream.layer.Size; {
 		p.reportProgress(i, stream.at, false)

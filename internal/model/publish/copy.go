@@ -17,6 +17,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 )
 
 // CopyConfig says which image is copied, and where to.
@@ -50,9 +51,10 @@ type CopyConfig struct {
 	// Parallel is the number of blobs that are copied at once. Each one takes 12 MiB of memory, and all of them
 	// together up to 60 MiB more for further connections to From. 0 means 4, and more within Uploads if that is faster.
 	Parallel int
-	// Uploads and InTurns are as in PackConfig.
+	// Uploads, InTurns and Meter are as in PackConfig.
 	Uploads *Uploads
 	InTurns bool
+	Meter   *flowmeter.Meter
 	// Wait is called before each chunk of a blob, and may delay it. It may be nil.
 	Wait func(ctx context.Context) error
 	// Finished is called with each blob as soon as To has it, from several goroutines. It may be nil.
@@ -158,6 +160,7 @@ func newCopier(cfg CopyConfig) (c *copier, err error) {
 	}
 	c.dest = newDestination(cfg.To, c.log, cfg.Warn)
 	c.dest.setUploads(cfg.Uploads, cfg.Parallel, cfg.InTurns)
+	c.dest.uploader.Meter = cfg.Meter
 	c.state, err = c.dest.openState(cfg.StateDir, "copy", cfg.ToTag)
 	return c, err
 }

@@ -74,7 +74,7 @@ func (c *copier) missingBytes(ctx context.Context) (size int64, err error) {
 func (c *copier) uploadBlob(ctx context.Context, i int) error {
 	desc := c.blobs[i]
 	state := openBlobState(c.state, desc.Digest)
-	stream := blobStream{from: c.from, blobs: c.opener, desc: desc, state: state}
+	stream := blobStream{from: c.from, blobs: c.opener, desc: desc, state: state, meter: c.dest.uploader.Meter}
 	blob := upload.Blob{
 		Size: desc.Size, Digest: desc.Digest, Open: stream.markAt(0, nil).Open, Forget: state.forgetUpload, Wait: c.wait,
 		Progress: func(done int64) { c.reportProgress(i, done, false) },

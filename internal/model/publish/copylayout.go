@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/ocilayout"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // CopyToLayout copies an image unchanged into an OCI layout, with everything that Copy copies. Of cfg, it uses From, Tag,
@@ -109,7 +110,7 @@ func (c *copier) writeBlob(ctx context.Context, w *ocilayout.Writer, i int) erro
 		c.reportProgress(i, desc.Size, true)
 		return nil
 	}
-	body, err := c.opener.openFrom(ctx, desc, 0)
+	body, err := c.opener.openFrom(ctx, desc, 0, readahead.Caller{})
 	if err != nil {
 		return err
 	}

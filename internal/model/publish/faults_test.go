@@ -24,6 +24,7 @@ import (
 	"github.com/shoal-project/shoal/internal/source/folder"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 func answer(status int) func(http.ResponseWriter, *http.Request) bool {
@@ -202,8 +203,8 @@ func (p *promisedSource) List(ctx context.Context) ([]model.File, error) {
 	return files, err
 }
 
-func (p *promisedSource) Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
-	r, err := p.Source.Open(ctx, path, offset)
+func (p *promisedSource) Open(ctx context.Context, path string, offset int64, caller readahead.Caller) (io.ReadCloser, error) {
+	r, err := p.Source.Open(ctx, path, offset, caller)
 	if err != nil || !p.damaged || offset > 0 {
 		return r, err
 	}

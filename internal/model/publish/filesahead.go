@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoal-project/shoal/internal/model"
-	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // Small files share a layer. One after another, each would cost its round trips, and would be too short for many
@@ -19,6 +19,7 @@ const maxFilesAhead, maxBytesAhead, maxSharedBytesAhead = 8, 16 << 20, 32 << 20
 // filesAhead opens the files of one layer in order. Only one goroutine may use it.
 type filesAhead struct {
 	source    Source
+	caller    readahead.Caller
 	left      []model.File  // that may still be opened early
 	opened    []*earlyFile  // in order
 	bytes     int64         // their size
@@ -39,12 +40,11 @@ type earlyFile struct {
 
 // open is Source.Open for the file after the last one. Only the first file may have an offset.
 func (a *filesAhead) open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
-	ctx = retry.OnThrottle(ctx, func() { a.throttled.Store(true) })
 	if len(a.opened) == 0 {
 		for len(a.left) > 0 && a.left[0].Path <= path { // a resumed layer skips some
 			a.left = a.left[1:]
 		}
-		content, err := a.source.Open(ctx, path, offset)
+		content, err := a.openNow(ctx, path, offset)
 		if err == nil {
 			a.openNext(ctx)
 		}
@@ -60,13 +60,19 @@ func (a *filesAhead) open(ctx context.Context, path string, offset int64) (io.Re
 	return f, nil
 }
 
+func (a *filesAhead) openNow(
+	ctx context.Context, path string, offset int64,
+) (io.ReadCloser, error) {
+	return a.source.Open(ctx, path, offset, a.caller.OnThrottle(func() { a.throttled.Store(true) }))
+}
+
 func (a *filesAhead) openNext(ctx context.Context) {
 	for len(a.left) > 0 && a.hasRoom() {
 		ctx, stop := context.WithCancel(ctx)
 		f := &earlyFile{file: a.left[0], stop: stop, begun: make(chan struct{})}
 		a.left, a.opened = a.left[1:], append(a.opened, f)
 		a.count(f.file.Size)
-		go f.begin(ctx, a.source)
+		go f.begin(ctx, a)
 	}
 }
 
@@ -94,9 +100,9 @@ func (a *filesAhead) close() {
 }
 
 // begin opens the file and reads its first bytes, because some sources send no request before that.
-func (f *earlyFile) begin(ctx context.Context, from Source) {
+func (f *earlyFile) begin(ctx context.Context, from *filesAhead) {
 	defer close(f.begun)
-	content, err := from.Open(ctx, f.file.Path, 0)
+	content, err := from.openNow(ctx, f.file.Path, 0)
 	if f.err = err; err != nil {
 		return
 	}

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 
 	"github.com/shoal-project/shoal/internal/model"
-	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // countingSource has files whose content is their path, and counts those that are open.
@@ -34,13 +34,13 @@ func (f countedFile) Close() error {
 
 var errBrokenFile = errors.New("broken")
 
-func (s *countingSource) Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
+func (s *countingSource) Open(_ context.Context, path string, offset int64, caller readahead.Caller) (io.ReadCloser, error) {
 	s.open.Add(1)
 	switch path {
 	case s.broken:
 		return countedFile{iotest.ErrReader(errBrokenFile), s}, nil
 	case s.refused:
-		retry.Throttled(ctx)
+		caller.Throttled()
 	}
 	return countedFile{strings.NewReader(path[offset:]), s}, nil
 }

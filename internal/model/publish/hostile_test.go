@@ -20,7 +20,9 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/model"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // bytesSource is a model in memory.
@@ -34,7 +36,7 @@ func (s bytesSource) List(context.Context) ([]model.File, error) {
 	return files, nil
 }
 
-func (s bytesSource) Open(_ context.Context, p string, offset int64) (io.ReadCloser, error) {
+func (s bytesSource) Open(_ context.Context, p string, offset int64, _ readahead.Caller) (io.ReadCloser, error) {
 	return io.NopCloser(strings.NewReader(s[p][offset:])), nil
 }
 
@@ -105,6 +107,12 @@ func (s *images) Fetch(_ context.Context, desc ocispec.Descriptor) (io.ReadClose
 		return nil, errdef.ErrNotFound
 	}
 	return io.NopCloser(bytes.NewReader(s.blobs[desc.Digest])), nil
+}
+
+func (s *images) OpenRangeWith(
+	ctx context.Context, desc ocispec.Descriptor, off, n int64, _ registry.ReadOptions,
+) (io.ReadCloser, error) {
+	return s.OpenRange(ctx, desc, off, n)
 }
 
 func (s *images) OpenRange(_ context.Context, desc ocispec.Descriptor, off, n int64) (io.ReadCloser, error) {

@@ -8,6 +8,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/model/ordinary"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 )
 
 // cursor is a position in the tar of a compressed layer. Such a layer can only be read forwards.
@@ -20,7 +21,9 @@ type cursor struct {
 
 // openCompressed returns size bytes of a layer's tar from offset on. It continues from the position
 // where the last reader of the layer ended, if that is before offset.
-func (a *ImageSource) openCompressed(ctx context.Context, l *imageLayer, offset, size int64) (io.ReadCloser, error) {
+func (a *ImageSource) openCompressed(
+	ctx context.Context, l *imageLayer, offset, size int64, options registry.ReadOptions,
+) (io.ReadCloser, error) {
 	a.mu.Lock()
 	c := a.idleCursors[l.Digest]
 	delete(a.idleCursors, l.Digest)
@@ -31,7 +34,7 @@ func (a *ImageSource) openCompressed(ctx context.Context, l *imageLayer, offset,
 	}
 	if c == nil {
 		var err error
-		if c, err = a.newCursor(ctx, l); err != nil {
+		if c, err = a.newCursor(ctx, l, options); err != nil {
 			return nil, err
 		}
 	}
@@ -45,10 +48,12 @@ func (a *ImageSource) openCompressed(ctx context.Context, l *imageLayer, offset,
 
 // newCursor opens a layer. The layer stays open when ctx ends, because other readers may continue
 // from there.
-func (a *ImageSource) newCursor(ctx context.Context, l *imageLayer) (*cursor, error) {
+func (a *ImageSource) newCursor(
+	ctx context.Context, l *imageLayer, options registry.ReadOptions,
+) (*cursor, error) {
 	a.closeIdleCursors(maxWindows - l.window)
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	blob, err := a.from.OpenRange(ctx, descriptorOf(l.Layer), 0, l.Size)
+	blob, err := a.from.OpenRangeWith(ctx, descriptorOf(l.Layer), 0, l.Size, options)
 	if err != nil {
 		cancel()
 		return nil, err

@@ -18,6 +18,8 @@ import (
 	"github.com/shoal-project/shoal/internal/model/choice"
 	"github.com/shoal-project/shoal/internal/model/ordinary"
 	"github.com/shoal-project/shoal/internal/model/weights"
+	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // ImageSource is a Source for the files in an image of another tool. Files in tars are read twice:
@@ -252,17 +254,20 @@ func (a *ImageSource) scannedHeader(name string) (weights.Header, bool) {
 }
 
 // Open implements Source.
-func (a *ImageSource) Open(ctx context.Context, name string, offset int64) (io.ReadCloser, error) {
+func (a *ImageSource) Open(
+	ctx context.Context, name string, offset int64, caller readahead.Caller,
+) (io.ReadCloser, error) {
 	a.mu.Lock()
 	f, ok := a.files[name]
 	a.mu.Unlock()
+	options := registry.ReadOptions{Throttled: caller.Throttled}
 	switch {
 	case !ok || offset < 0 || offset > f.size:
 		return nil, fmt.Errorf("file %q was not listed with %d bytes", name, offset)
 	case f.content != nil:
 		return io.NopCloser(bytes.NewReader(f.content[offset:])), nil
 	case isCompressed(f.layer.Layer):
-		return a.openCompressed(ctx, f.layer, f.offset+offset, f.size-offset)
+		return a.openCompressed(ctx, f.layer, f.offset+offset, f.size-offset, options)
 	}
-	return a.from.OpenRange(ctx, descriptorOf(f.layer.Layer), f.offset+offset, f.size-offset)
+	return a.from.OpenRangeWith(ctx, descriptorOf(f.layer.Layer), f.offset+offset, f.size-offset, options)
 }

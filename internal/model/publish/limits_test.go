@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/choice"
 	"github.com/shoal-project/shoal/internal/model/ordinary"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // headersOf returns the beginning of a tar with these entries.
@@ -76,7 +77,7 @@ type sameIndex struct {
 	opened int
 }
 
-func (s *sameIndex) Open(context.Context, string, int64) (io.ReadCloser, error) {
+func (s *sameIndex) Open(context.Context, string, int64, readahead.Caller) (io.ReadCloser, error) {
 	s.opened++
 	return io.NopCloser(strings.NewReader("{}")), nil
 }

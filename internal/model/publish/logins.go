@@ -189,8 +189,8 @@ func (p *packer) hashLayer(ctx context.Context, i int) (model.Layer, error) {
 		}
 	}
 	u := &layerUpload{packer: p, from: p.source, index: i}
-	open := func(context.Context) (upload.Stream, error) { return u.openStream(), nil }
-	if _, _, err := upload.Measure(ctx, upload.Blob{Size: p.layers[i].Size, Open: open}); err != nil {
+	blob := upload.Blob{Size: p.layers[i].Size, Open: u.openStream}
+	if _, _, err := upload.Measure(ctx, blob, p.caller); err != nil {
 		return model.Layer{}, err
 	}
 	setSourceChecksums(u.finished, p.groups[i])

@@ -17,6 +17,8 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/oci/upload"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // Uploader uploads a blob in chunks. The digest is needed only at the end. An upload is identified by
@@ -88,6 +90,8 @@ type PackConfig struct {
 	Described func(model.Layer)
 	// Progress is called from several goroutines and must not block. It may be nil.
 	Progress func(Progress)
+	// Meter finds the slowest step. It may be nil.
+	Meter *flowmeter.Meter
 	// Warn gets what the user should know although the work goes on. If it is nil, Log does.
 	Warn func(text string)
 	// Log may be nil.
@@ -119,6 +123,8 @@ type packer struct {
 	target     Registry
 	dest       *destination // writes to target
 	uploads    *Uploads
+	caller     readahead.Caller // for reading a source; zero until layers are sent
+	meter      *flowmeter.Meter // may be nil
 	log        *slog.Logger
 	onProgress func(Progress)
 	state      packState
@@ -156,7 +162,7 @@ func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 		return nil, err
 	}
 	p := &packer{
-		source: cfg.Source, target: cfg.Target, log: cfg.Log, onProgress: cfg.Progress,
+		source: cfg.Source, target: cfg.Target, log: cfg.Log, onProgress: cfg.Progress, meter: cfg.Meter,
 		lenders: cfg.Lenders, nearby: cfg.Nearby, uploads: cfg.Uploads.orOwn(),
 	}
 	if p.log == nil {
@@ -167,6 +173,7 @@ func Pack(ctx context.Context, cfg PackConfig) (*PackResult, error) {
 		cfg.Parallel = 1
 	}
 	p.dest.setUploads(p.uploads, cfg.Parallel, cfg.InTurns)
+	p.dest.uploader.Meter = cfg.Meter
 	folder, err := p.dest.openState(cfg.StateDir, "pack", cfg.Tag)
 	if err != nil {
 		return nil, err
@@ -200,6 +207,7 @@ func (p *packer) packModel(ctx context.Context, cfg PackConfig) (*PackResult, er
 		}
 		p.tagLooksSame = same != nil
 	}
+	p.caller = p.dest.uploader.Turns.Caller()
 	var result *PackResult
 	err := p.dest.writeImage(ctx, imageParts{
 		tag: cfg.Tag, count: len(p.layers), missingBytes: p.missingBytes,

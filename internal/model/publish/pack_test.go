@@ -34,6 +34,7 @@ import (
 	"github.com/shoal-project/shoal/internal/source/folder"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // bytesOf returns n random bytes that depend only on seed.
@@ -377,8 +378,41 @@ func (z *zeroSource) List(context.Context) ([]model.File, error) {
 	return []model.File{{Path: "weights.bin", Size: z.size, Revision: "1"}}, nil
 }
 
-func (z *zeroSource) Open(_ context.Context, _ string, offset int64) (io.ReadCloser, error) {
+func (z *zeroSource) Open(_ context.Context, _ string, offset int64, _ readahead.Caller) (io.ReadCloser, error) {
 	return io.NopCloser(io.LimitReader(zeroReader{z}, z.size-offset)), nil
+}
+
+// callerSource remembers with which Caller a file was opened last.
+type callerSource struct {
+	publish.Source
+	last readahead.Caller
+}
+
+func (s *callerSource) Open(
+	ctx context.Context, path string, offset int64, caller readahead.Caller,
+) (io.ReadCloser, error) {
+	s.last = caller
+	return s.Source.Open(ctx, path, offset, caller)
+}
+
+// The second packing finds a layer with the same paths and sizes, and only reads.
+func TestPackingsShareTheMemoryOfTheirUploads(t *testing.T) {
+	target, uploads := newRegistry(t).open("zero"), publish.NewUploads(publish.UploadConfig{})
+	pack := func(tag string) readahead.Caller {
+		source := &callerSource{Source: &zeroSource{size: 1000}}
+		cfg := publish.PackConfig{Source: source, Target: target, Tag: tag, Uploads: uploads}
+		if _, err := publish.Pack(wait.Context(t), cfg); err != nil {
+			t.Fatal(err)
+		}
+		return source.last
+	}
+	sending, comparing := pack("v1"), pack("v2")
+	if sending.Memory == nil || sending.Memory.Bytes == 0 || sending.Arrived == nil {
+		t.Errorf("a layer is sent with %+v", sending)
+	}
+	if comparing.Memory != sending.Memory {
+		t.Errorf("a layer is compared with %+v", comparing)
+	}
 }
 
 type zeroReader struct{ z *zeroSource }

@@ -11,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/oci/upload"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // packLayer makes sure that the registry has layer i, and returns its description. It tries the
@@ -114,7 +115,7 @@ func (p *packer) uploadLayer(ctx context.Context, i int, from Source, state *lay
 	u := &layerUpload{packer: p, from: from, index: i, state: state}
 	blob := upload.Blob{
 		Size: p.layers[i].Size, Forget: state.forgetUpload,
-		Open:     func(context.Context) (upload.Stream, error) { return u.openStream(), nil },
+		Open:     u.openStream,
 		Progress: func(done int64) { p.reportProgress(i, done, false) },
 	}
 	if saved := state.saved; saved.Position != nil {
@@ -170,20 +171,22 @@ type layerUpload struct {
 	hashes   model.HashLayer
 }
 
-func (u *layerUpload) openStream() upload.Stream {
-	u.stream = u.streamLayer(u.from, u.index)
-	return u
+func (u *layerUpload) openStream(
+	_ context.Context, caller readahead.Caller,
+) (upload.Stream, error) {
+	u.stream = u.streamLayer(u.from, u.index, caller)
+	return u, nil
 }
 
 func (u *layerUpload) markAt(p *position) *upload.Mark {
 	return &upload.Mark{
 		At: p.At,
-		Open: func(context.Context) (upload.Stream, error) {
-			stream := u.openStream()
+		Open: func(_ context.Context, caller readahead.Caller) (upload.Stream, error) {
+			u.stream = u.streamLayer(u.from, u.index, caller)
 			if err := u.stream.resumeAt(p); err != nil {
 				return nil, &upload.DamagedError{Err: err}
 			}
-			return stream, nil
+			return u, nil
 		},
 		Save: func(location string) error {
 			u.packer.state.noteSaved(u.state.saveProgress(location, p))

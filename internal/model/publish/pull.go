@@ -29,6 +29,10 @@ type ImageReader interface {
 	// OpenRange returns n bytes of a blob from byte off on. If the connection breaks, it continues
 	// with a new one.
 	OpenRange(ctx context.Context, desc ocispec.Descriptor, off, n int64) (io.ReadCloser, error)
+	// OpenRangeWith is OpenRange with options.
+	OpenRangeWith(
+		ctx context.Context, desc ocispec.Descriptor, off, n int64, options registry.ReadOptions,
+	) (io.ReadCloser, error)
 }
 
 // PullConfig says how an image is pulled. The zero value is usable.

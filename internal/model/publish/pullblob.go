@@ -79,7 +79,7 @@ func (r *blobReader) readNext(ctx context.Context, limit int64) (b []byte, err e
 		return r.readFrom(r.saved, min(limit, r.savedBytes-r.at))
 	}
 	if r.rest == nil {
-		if r.rest, err = r.pull.blobs.openFrom(ctx, r.desc, r.at); err != nil {
+		if r.rest, err = r.pull.blobs.openFrom(ctx, r.desc, r.at, readahead.Caller{}); err != nil {
 			return nil, err
 		}
 	}

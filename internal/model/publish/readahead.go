@@ -56,17 +56,18 @@ func (o blobOpener) oneRequest() int64 {
 }
 
 // openFrom returns the bytes of a blob from off to its end.
-func (o blobOpener) openFrom(ctx context.Context, desc ocispec.Descriptor, off int64) (io.ReadCloser, error) {
+func (o blobOpener) openFrom(
+	ctx context.Context, desc ocispec.Descriptor, off int64, caller readahead.Caller,
+) (io.ReadCloser, error) {
 	// A registry that ignores ranges would send the blob from its start for each of them.
-	ranged, ok := o.from.(interface {
-		SendsRanges(context.Context, ocispec.Descriptor) bool
-	})
-	ctx = registry.ReuseAddresses(ctx)
-	if desc.Size-off <= o.oneRequest() || !ok || !ranged.SendsRanges(ctx, desc) {
-		return o.from.OpenRange(ctx, desc, off, desc.Size-off)
+	ranged, ok := o.from.(*registry.Repository)
+	options := registry.ReadOptions{Addresses: new(registry.SignedAddresses), Throttled: caller.Throttled}
+	if desc.Size-off <= o.oneRequest() || !ok || !ranged.SendsRanges(ctx, desc, options) {
+		return o.from.OpenRangeWith(ctx, desc, off, desc.Size-off, options)
 	}
+	options.Throttled = caller.OnThrottle(o.tuner.ThrottleNow).Throttled
 	fetch := func(ctx context.Context, offset int64, buf []byte, arrived func(n int)) error {
-		body, err := o.from.OpenRange(ctx, desc, offset, int64(len(buf)))
+		body, err := o.from.OpenRangeWith(ctx, desc, offset, int64(len(buf)), options)
 		if err != nil {
 			return err
 		}
@@ -74,6 +75,8 @@ func (o blobOpener) openFrom(ctx context.Context, desc ocispec.Descriptor, off i
 		_, err = readahead.ReadFull(body, buf, arrived)
 		return err
 	}
-	file := readahead.File{Size: desc.Size, RangeBytes: aheadBytes, Stretch: o.forPull, Fetch: fetch}
+	file := readahead.File{
+		Size: desc.Size, RangeBytes: aheadBytes, Stretch: o.forPull, Fetch: fetch, Caller: caller,
+	}
 	return readahead.Open(ctx, o.tuner, file, off), nil
 }

@@ -78,10 +78,7 @@ func (p *packer) describeExpectedLayer(
 	ctx context.Context, i int, state *layerState,
 ) (model.Layer, bool, error) {
 	u := &layerUpload{packer: p, from: p.source, index: i, state: state}
-	_, d, err := upload.Measure(ctx, upload.Blob{
-		Size: p.layers[i].Size,
-		Open: func(context.Context) (upload.Stream, error) { return u.openStream(), nil },
-	})
+	_, d, err := upload.Measure(ctx, upload.Blob{Size: p.layers[i].Size, Open: u.openStream}, p.caller)
 	if err != nil || d != p.expected[i].Digest {
 		return model.Layer{}, false, err
 	}

@@ -17,8 +17,10 @@ import (
 
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/ordinary"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/oci/upload"
 	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // restoreImage copies a model image that has lost its metadata, and computes the metadata again from the layers.
@@ -166,15 +168,16 @@ func (c *copier) restoreLayer(ctx context.Context, i int, encoding ordinary.Enco
 	}
 	present := err == nil
 	var stream *restoredStream
-	blob := upload.Blob{Size: -1, Digest: original, Open: func(ctx context.Context) (upload.Stream, error) {
+	open := func(ctx context.Context, caller readahead.Caller) (upload.Stream, error) {
 		stream = &restoredStream{copier: c, index: i, original: original}
-		return stream, stream.openLayer(ctx, encoding)
-	}}
+		return stream, stream.openLayer(ctx, encoding, registry.ReadOptions{Throttled: caller.Throttled})
+	}
+	blob := upload.Blob{Size: -1, Digest: original, Open: open}
 	if c.blobs[i].Digest == original {
 		blob.Size = c.blobs[i].Size
 	}
 	if present {
-		_, _, err = upload.Measure(ctx, blob)
+		_, _, err = upload.Measure(ctx, blob, c.dest.uploader.Turns.Caller())
 	} else {
 		_, err = c.dest.uploader.Send(ctx, blob)
 	}
@@ -213,9 +216,11 @@ type restoredStream struct {
 	hashes model.Document
 }
 
-func (s *restoredStream) openLayer(ctx context.Context, encoding ordinary.Encoding) (err error) {
+func (s *restoredStream) openLayer(
+	ctx context.Context, encoding ordinary.Encoding, options registry.ReadOptions,
+) (err error) {
 	desc := s.blobs[s.index]
-	s.body, err = s.from.OpenRange(ctx, desc, 0, desc.Size)
+	s.body, err = s.from.OpenRangeWith(ctx, desc, 0, desc.Size, options)
 	if err != nil {
 		return err
 	}

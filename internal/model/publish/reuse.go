@@ -195,7 +195,7 @@ func (p *packer) findByPieces(ctx context.Context, i int, similar []model.Layer)
 		}
 		left = append(left, candidate{l, hashes})
 	}
-	stream := p.streamLayer(p.source, i)
+	stream := p.streamLayer(p.source, i, p.caller)
 	defer stream.close()
 	buf := make([]byte, model.HashLayerPiece)
 	for len(left) > 0 && stream.at < stream.layer.Size {

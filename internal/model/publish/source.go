@@ -12,6 +12,7 @@ import (
 	"github.com/shoal-project/shoal/internal/concurrent"
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/weights"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // Source is where the files of a model are before they are packed. If it is also a fmt.Stringer, checksum errors
@@ -20,8 +21,9 @@ type Source interface {
 	// List returns all files. The caller checks their paths.
 	List(ctx context.Context) ([]model.File, error)
 	// Open returns the content of a listed file from offset to its end. If the file has changed
-	// since it was listed, Open or Read returns an error.
-	Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error)
+	// since it was listed, Open or Read returns an error. A source that reads over a network
+	// passes caller on to its requests.
+	Open(ctx context.Context, path string, offset int64, caller readahead.Caller) (io.ReadCloser, error)
 }
 
 // OpenFunc is like the method Open of a Source. size is that of the file.
@@ -35,7 +37,9 @@ type nearbyCopy struct {
 
 func (c nearbyCopy) List(context.Context) ([]model.File, error) { return c.files, nil }
 
-func (c nearbyCopy) Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
+func (c nearbyCopy) Open(
+	ctx context.Context, path string, offset int64, _ readahead.Caller,
+) (io.ReadCloser, error) {
 	i, _ := slices.BinarySearchFunc(c.files, path, func(f model.File, path string) int { return cmp.Compare(f.Path, path) })
 	return c.open(ctx, path, offset, c.files[i].Size) // a layer's files are sorted, and it opens no others
 }
@@ -77,7 +81,7 @@ func openForCheck(ctx context.Context, source Source, path string) (io.ReadClose
 	if s, ok := source.(headOpener); ok {
 		return s.OpenHead(ctx, path)
 	}
-	return source.Open(ctx, path, 0)
+	return source.Open(ctx, path, 0, readahead.Caller{})
 }
 
 // isSequential reports whether the files should be read one after another, in the order of their paths.

@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/sha256lanes"
 	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // layerStream reads the files of a layer from the source and returns the bytes of its tar, in
@@ -27,6 +28,7 @@ type layerStream struct {
 	files  []model.File
 	layer  model.Layer // the SHA256 of a file is set after its last byte was read
 	shared *streamCounts
+	meter  *flowmeter.Meter // may be nil
 
 	at     int64 // the next byte of the layer
 	file   int   // the file whose headers or content come next
@@ -56,8 +58,9 @@ func newLayerStream(source Source, layer model.Layer, files []model.File, shared
 
 // streamLayer returns a stream of layer i. Only the model's own source is read ahead: a copy nearby has no round trips
 // to hide, and its nodes send few files at once.
-func (p *packer) streamLayer(from Source, i int) *layerStream {
+func (p *packer) streamLayer(from Source, i int, caller readahead.Caller) *layerStream {
 	s := newLayerStream(from, p.layers[i], p.groups[i], &p.streams)
+	s.meter, s.ahead.caller = p.meter, caller
 	if _, isNearby := from.(nearbyCopy); !isNearby && !isSequential(from) {
 		s.ahead.left, s.ahead.shared = p.groups[i], &p.uploads.bytesAhead
 	}
@@ -96,16 +99,15 @@ func (s *layerStream) readNext(ctx context.Context, buf []byte) (int, error) {
 	if err := s.openFile(ctx, s.at-m.Offset); err != nil {
 		return 0, err
 	}
-	meter := flowmeter.From(ctx)
-	meter.Begin(flowmeter.Reading)
+	s.meter.Begin(flowmeter.Reading)
 	n, err := s.content.Read(buf[:min(int64(len(buf)), m.Offset+m.Size-s.at)])
-	meter.End(flowmeter.Reading)
-	meter.CountBytes(flowmeter.Reading, n)
+	s.meter.End(flowmeter.Reading)
+	s.meter.CountBytes(flowmeter.Reading, n)
 	s.shared.read.Add(int64(n))
-	meter.Begin(flowmeter.Hashing)
+	s.meter.Begin(flowmeter.Hashing)
 	hashes := s.contentHashes(runtime.GOMAXPROCS(0), sha256lanes.HasTwins())
 	_ = writeSideBySide(buf[:n], hashes...) // as above
-	meter.End(flowmeter.Hashing)
+	s.meter.End(flowmeter.Hashing)
 	switch {
 	case err == io.EOF && s.at+int64(n) < m.Offset+m.Size:
 		return n, fmt.Errorf("file %q ended after %d of %d bytes: it changed while it was packed", m.Path, s.at+int64(n)-m.Offset, m.Size)
@@ -137,9 +139,8 @@ func (s *layerStream) openFile(ctx context.Context, offset int64) error {
 		return nil
 	}
 	f := s.files[s.file]
-	meter := flowmeter.From(ctx)
-	meter.Begin(flowmeter.Reading)
-	defer meter.End(flowmeter.Reading)
+	s.meter.Begin(flowmeter.Reading)
+	defer s.meter.End(flowmeter.Reading)
 	content, err := s.ahead.open(ctx, f.Path, offset)
 	if err != nil {
 		return fmt.Errorf("open %q: %w", f.Path, err)

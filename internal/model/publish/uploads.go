@@ -75,14 +75,19 @@ type sendJob func(context.Context) error
 func (d *destination) sendEach(ctx context.Context, jobs iter.Seq2[sendJob, int]) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+	repo, isRepository := d.Registry.(*registry.Repository)
+	if isRepository {
+		stop := repo.OnThrottle(d.uploader.Turns.Throttle)
+		defer stop()
+	}
 	var group sync.WaitGroup
 	var first sync.Once
 	var failed error
 	for job, waiting := range jobs {
-		if repo, ok := d.Registry.(*registry.Repository); ok {
+		if isRepository {
 			d.uploader.Turns.NoteDistance(repo.Distance())
 		}
-		ctx, leave, err := d.uploader.Turns.Enter(ctx, waiting)
+		leave, err := d.uploader.Turns.Enter(ctx, waiting)
 		if err != nil {
 			break
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/model/xethash"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // xetSource has one file, with a Xet hash.
@@ -25,7 +26,7 @@ func (s xetSource) List(context.Context) ([]model.File, error) {
 	return []model.File{{Path: "weights", Size: int64(len(s)), Checksum: fmt.Sprintf("xet:%x", h.Sum(nil))}}, nil
 }
 
-func (s xetSource) Open(_ context.Context, _ string, offset int64) (io.ReadCloser, error) {
+func (s xetSource) Open(_ context.Context, _ string, offset int64, _ readahead.Caller) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(s[offset:])), nil
 }
 

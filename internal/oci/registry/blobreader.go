@@ -21,6 +21,21 @@ import (
 // reader continues with a new request. It fails after Retry.Tries consecutive requests that returned no data. The
 // caller has to check the digest. Errors are of type *Error.
 func (r *Repository) OpenRange(ctx context.Context, desc ocispec.Descriptor, off, n int64) (io.ReadCloser, error) {
+	return r.OpenRangeWith(ctx, desc, off, n, ReadOptions{})
+}
+
+// ReadOptions belong to the transfer of one blob. Each field may be nil.
+type ReadOptions struct {
+	// Addresses is shared by all ranges of the transfer.
+	Addresses *SignedAddresses
+	// Throttled is called whenever the registry refuses a request as one too many.
+	Throttled func()
+}
+
+// OpenRangeWith is OpenRange with options.
+func (r *Repository) OpenRangeWith(
+	ctx context.Context, desc ocispec.Descriptor, off, n int64, options ReadOptions,
+) (io.ReadCloser, error) {
 	if off < 0 || n < 0 || off+n > desc.Size {
 		return nil, fmt.Errorf("blob %s: range %d+%d is outside its %d bytes", desc.Digest, off, n, desc.Size)
 	}
@@ -28,8 +43,12 @@ func (r *Repository) OpenRange(ctx context.Context, desc ocispec.Descriptor, off
 		return nil, fmt.Errorf("blob %q: %w", desc.Digest, err)
 	}
 	ctx = auth.AppendRepositoryScope(ctx, r.Reference, auth.ActionPull)
-	ctx, cancel := context.WithCancelCause(pace.WithTransfer(ctx, &pace.Transfer{Size: off + n}))
-	reader := &blobReader{ctx: ctx, cancel: cancel, repo: r, desc: desc, at: off, end: off + n}
+	ctx = watchers{transfer: &pace.Transfer{Size: off + n}, throttled: options.Throttled}.addTo(ctx)
+	ctx, cancel := context.WithCancelCause(ctx)
+	reader := &blobReader{
+		ctx: ctx, cancel: cancel, repo: r, desc: desc, at: off, end: off + n,
+		addresses: options.Addresses,
+	}
 	if n > 0 {
 		// The first request is sent here, so that OpenRange returns the error if the blob is missing.
 		if err := reader.open(); err != nil {
@@ -49,7 +68,8 @@ type blobReader struct {
 	at     int64
 	end    int64
 
-	body io.ReadCloser // of the current answer; nil if the next read has to send a request
+	addresses *SignedAddresses // may be nil
+	body      io.ReadCloser    // of the current answer; nil if the next read has to send a request
 }
 
 // open requests the rest of the range.
@@ -78,7 +98,7 @@ func (b *blobReader) request() error {
 	if b.at > 0 || b.end < b.desc.Size {
 		req.Header.Set("Range", fmt.Sprintf("bytes=%d-%d", b.at, b.end-1))
 	}
-	resp, err := b.repo.requestRange(req, b.desc, b.at) //nolint:bodyclose // closeBody closes it
+	resp, err := b.repo.requestRange(req, b.desc, b.at, b.addresses) //nolint:bodyclose // closeBody closes it
 	if err != nil {
 		return err
 	}
@@ -193,17 +213,20 @@ func (b *blobReader) Close() error {
 var errShortBody = errors.New("the registry ended the body too early")
 
 // SendsRanges reports whether the registry sends parts of a blob. It returns false after an error.
-func (r *Repository) SendsRanges(ctx context.Context, desc ocispec.Descriptor) bool {
+func (r *Repository) SendsRanges(
+	ctx context.Context, desc ocispec.Descriptor, options ReadOptions,
+) bool {
 	if desc.Digest.Validate() != nil {
 		return false
 	}
 	ctx = auth.AppendRepositoryScope(ctx, r.Reference, auth.ActionPull)
+	ctx = watchers{throttled: options.Throttled}.addTo(ctx)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.URL("blobs/"+desc.Digest.String()), http.NoBody)
 	if err != nil {
 		return false
 	}
 	req.Header = FirstByte()
-	resp, err := r.requestRange(req, desc, 0)
+	resp, err := r.requestRange(req, desc, 0, options.Addresses)
 	if err != nil {
 		return false
 	}

@@ -36,23 +36,25 @@ func (e *LoginError) Error() string { return strings.TrimSpace(e.Where + " " + e
 // Unwrap returns the cause.
 func (e *LoginError) Unwrap() error { return e.Err }
 
-type repositoryKey struct{}
+// Logins finds the credentials for a repository on a host. A registry can have one login for each
+// project.
+type Logins func(ctx context.Context, host, repository string) (auth.Credential, error)
 
-// WithRepository tells a function that finds credentials for which repository they are needed. A
-// registry can have one login for each project.
-func WithRepository(ctx context.Context, repository string) context.Context {
-	return context.WithValue(ctx, repositoryKey{}, repository)
+// For returns the Config.Credential of a repository.
+func (find Logins) For(repository string) auth.CredentialFunc {
+	return func(ctx context.Context, host string) (auth.Credential, error) {
+		return find(ctx, host, repository)
+	}
 }
 
-// RepositoryFrom returns the repository of WithRepository, or "".
-func RepositoryFrom(ctx context.Context) string {
-	repository, _ := ctx.Value(repositoryKey{}).(string)
-	return repository
+// ByHost returns Logins that are the same for all repositories of a host.
+func ByHost(find auth.CredentialFunc) Logins {
+	return func(ctx context.Context, host, _ string) (auth.Credential, error) { return find(ctx, host) }
 }
 
 // DockerLogins finds credentials in docker's configuration: ~/.docker/config.json or $DOCKER_CONFIG,
 // including credential helpers. Each call reads the file again. Errors are of type *LoginError.
-func DockerLogins() (auth.CredentialFunc, error) {
+func DockerLogins() (Logins, error) {
 	dir := os.Getenv("DOCKER_CONFIG")
 	if dir == "" {
 		home, err := os.UserHomeDir()
@@ -66,34 +68,34 @@ func DockerLogins() (auth.CredentialFunc, error) {
 	if _, err := readLogins(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, &LoginError{where, err}
 	}
-	return loginsOf(where, func(ctx context.Context, host string) (auth.Credential, error) {
+	return loginsOf(where, func(ctx context.Context, host, repository string) (auth.Credential, error) {
 		config, err := readLogins(file)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return auth.EmptyCredential, err
 		}
-		if found, err := config.askHelper(ctx, host); err != nil || found != auth.EmptyCredential {
+		if found, err := config.askHelper(ctx, host, repository); err != nil || found != auth.EmptyCredential {
 			return found, err
 		}
-		return config.find(ctx, host)
+		return config.find(ctx, host, repository)
 	}), nil
 }
 
 // SecretFile finds credentials in a file with the format of docker's configuration, such as a pull
 // secret of Kubernetes. Each call reads the file again, so that a mounted secret can be rotated.
 // Credential helpers in it are not run. Errors are of type *LoginError.
-func SecretFile(path string) auth.CredentialFunc {
-	return loginsOf("pull secret "+path, func(ctx context.Context, host string) (auth.Credential, error) {
+func SecretFile(path string) Logins {
+	return loginsOf("pull secret "+path, func(ctx context.Context, host, repository string) (auth.Credential, error) {
 		config, err := readLogins(path)
 		if err != nil {
 			return auth.EmptyCredential, err
 		}
-		return config.find(ctx, host)
+		return config.find(ctx, host, repository)
 	})
 }
 
 // Secret finds credentials in raw, which has the format that SecretFile reads. The text of an error
 // continues a sentence that begins with the name of the secret.
-func Secret(raw []byte) (auth.CredentialFunc, error) {
+func Secret(raw []byte) (Logins, error) {
 	config, err := parseLogins(raw)
 	if err != nil {
 		return nil, err
@@ -102,9 +104,9 @@ func Secret(raw []byte) (auth.CredentialFunc, error) {
 }
 
 // loginsOf wraps the errors of find in a *LoginError.
-func loginsOf(where string, find auth.CredentialFunc) auth.CredentialFunc {
-	return func(ctx context.Context, host string) (auth.Credential, error) {
-		found, err := find(ctx, host)
+func loginsOf(where string, find Logins) Logins {
+	return func(ctx context.Context, host, repository string) (auth.Credential, error) {
+		found, err := find(ctx, host, repository)
 		if err != nil {
 			return auth.EmptyCredential, &LoginError{where, err}
 		}
@@ -144,9 +146,11 @@ func parseLogins(raw []byte) (dockerConfig, error) {
 }
 
 // askHelper returns the login of the host's credential helper, if it has one.
-func (c dockerConfig) askHelper(ctx context.Context, host string) (auth.Credential, error) {
+func (c dockerConfig) askHelper(
+	ctx context.Context, host, repository string,
+) (auth.Credential, error) {
 	helper := c.CredsStore
-	if key, ok := bestLogin(slices.Collect(maps.Keys(c.CredHelpers)), host, RepositoryFrom(ctx)); ok {
+	if key, ok := bestLogin(slices.Collect(maps.Keys(c.CredHelpers)), host, repository); ok {
 		helper = cmp.Or(c.CredHelpers[key], helper)
 	}
 	if helper == "" {
@@ -163,8 +167,8 @@ func (c dockerConfig) askHelper(ctx context.Context, host string) (auth.Credenti
 }
 
 // find returns the best login in the file itself. A broken entry affects only its own images.
-func (c dockerConfig) find(ctx context.Context, host string) (auth.Credential, error) {
-	key, ok := bestLogin(slices.Collect(maps.Keys(c.Auths)), host, RepositoryFrom(ctx))
+func (c dockerConfig) find(_ context.Context, host, repository string) (auth.Credential, error) {
+	key, ok := bestLogin(slices.Collect(maps.Keys(c.Auths)), host, repository)
 	if !ok {
 		return auth.EmptyCredential, nil
 	}

@@ -37,21 +37,21 @@ func TestSecretFile(t *testing.T) {
 		return fmt.Sprintf(`{"auths":{"reg.test:5000":{"auth":%q}}}`, base64.StdEncoding.EncodeToString([]byte("user:"+password)))
 	}
 	find := registry.SecretFile(link)
-	if _, err := find(wait.Context(t), "reg.test:5000"); err == nil || !strings.Contains(err.Error(), link) {
+	if _, err := find(wait.Context(t), "reg.test:5000", "m"); err == nil || !strings.Contains(err.Error(), link) {
 		t.Errorf("without a file: %v", err)
 	}
 	for _, password := range []string{"first", "other"} { // of the same length, and perhaps with the same time
 		mount(password, config(password))
-		got, err := find(wait.Context(t), "reg.test:5000")
+		got, err := find(wait.Context(t), "reg.test:5000", "m")
 		if err != nil || got.Username != "user" || got.Password != password {
 			t.Errorf("%s: %v", password, err)
 		}
 	}
-	if got, err := find(wait.Context(t), "elsewhere.test"); err != nil || got != auth.EmptyCredential {
+	if got, err := find(wait.Context(t), "elsewhere.test", "m"); err != nil || got != auth.EmptyCredential {
 		t.Errorf("another registry: %v", err)
 	}
 	mount("broken", `{"auths":{"reg.test:5000":{"auth":"topsecret"`)
-	if _, err := find(wait.Context(t), "reg.test:5000"); err == nil || strings.Contains(err.Error(), "topsecret") {
+	if _, err := find(wait.Context(t), "reg.test:5000", "m"); err == nil || strings.Contains(err.Error(), "topsecret") {
 		t.Errorf("a broken file: %v", err)
 	}
 }
@@ -63,7 +63,7 @@ func TestSecretDockerHub(t *testing.T) {
 		t.Fatal(err)
 	}
 	for host, want := range map[string]string{"docker.io": "u", "registry-1.docker.io": "u", "registry.example.com": ""} {
-		if got, err := find(wait.Context(t), host); err != nil || got.Username != want {
+		if got, err := find(wait.Context(t), host, "m"); err != nil || got.Username != want {
 			t.Errorf("%s: %q, %v", host, got.Username, err)
 		}
 	}
@@ -81,7 +81,7 @@ func chosenKey(t *testing.T, keys []string, image string) string {
 		t.Fatal(err)
 	}
 	host, repository, _ := strings.Cut(image, "/")
-	found, err := find(registry.WithRepository(wait.Context(t), repository), host)
+	found, err := find(wait.Context(t), host, repository)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -167,7 +167,7 @@ func TestDockerLogins(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "config.json"), []byte(c.config), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		got, err := find(wait.Context(t), "registry-1.docker.io")
+		got, err := find(wait.Context(t), "registry-1.docker.io", "m")
 		_, typed := errors.AsType[*registry.LoginError](err)
 		text := fmt.Sprint(err)
 		if got.Username != c.user || typed != (c.problem != "") || !strings.Contains(text, c.problem) || strings.Contains(text, "topsecret") {
@@ -183,9 +183,8 @@ func FuzzSecret(f *testing.F) {
 		if err != nil {
 			return
 		}
-		ctx := registry.WithRepository(t.Context(), repository)
-		first, _ := find(ctx, host)
-		if second, _ := find(ctx, host); first != second {
+		first, _ := find(t.Context(), host, repository)
+		if second, _ := find(t.Context(), host, repository); first != second {
 			t.Error("the choice of the login is random")
 		}
 	})

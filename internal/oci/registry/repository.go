@@ -104,6 +104,7 @@ type Repository struct {
 	transport *transport
 	base      http.RoundTripper // transport, with the namespace for a mirror
 	logins    remote.Client     // base, with logins, redirects and retries
+	throttles *throttles
 
 	uploadLogin *atomic.Pointer[string]   // the Authorization header that an upload was last accepted with
 	resolved    *atomic.Pointer[Manifest] // what Resolve has read last
@@ -128,9 +129,11 @@ func Open(reference string, cfg Config) (*Repository, error) {
 		cfg.UserAgent = "shoal"
 	}
 	if cfg.Credential == nil {
-		if cfg.Credential, err = DockerLogins(); err != nil {
+		logins, err := DockerLogins()
+		if err != nil {
 			return nil, err
 		}
+		cfg.Credential = logins.For(repo.Reference.Repository)
 	}
 	transport := newTransport(repo.Reference.Host(), cfg)
 	var base http.RoundTripper = transport
@@ -144,17 +147,15 @@ func Open(reference string, cfg Config) (*Repository, error) {
 		Repository: repo, retry: cfg.Retry, retrying: cfg.Retrying, help: cfg.Help, name: cfg.Name, reserves: cfg.Reserves,
 		limiter: cfg.Limiter, transport: transport, base: base, uploadLogin: new(atomic.Pointer[string]),
 		resolved: new(atomic.Pointer[Manifest]), unreadable: new(atomic.Pointer[error]),
-		listsByTag: new(atomic.Bool),
+		listsByTag: new(atomic.Bool), throttles: &throttles{all: map[*func()]bool{}},
 	}
 	if !cfg.isOfShoal() {
 		r.outside = r.URL("")
 	}
 	client := &auth.Client{
-		Client: &http.Client{Transport: &retryTransport{repo: r}, CheckRedirect: checkRedirect},
-		Cache:  auth.NewCache(),
-		Credential: func(ctx context.Context, host string) (auth.Credential, error) {
-			return cfg.Credential(WithRepository(ctx, repo.Reference.Repository), host)
-		},
+		Client:     &http.Client{Transport: &retryTransport{repo: r}, CheckRedirect: checkRedirect},
+		Cache:      auth.NewCache(),
+		Credential: cfg.Credential,
 	}
 	client.SetUserAgent(cfg.UserAgent)
 	r.logins = newLoginClient(client)

@@ -121,7 +121,7 @@ func (t *retryTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 			t.answered.Store(true)
 			temporary = retry.TransientStatus(resp.StatusCode)
 			if isOverloaded(req, resp.StatusCode, tries) {
-				retry.Throttled(ctx)
+				t.repo.noteThrottled(req)
 			}
 		}
 		if !temporary || attempt.Last() {

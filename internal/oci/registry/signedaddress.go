@@ -1,7 +1,6 @@
 package registry
 
 import (
-	"context"
 	"net/http"
 	"net/url"
 	"sync"
@@ -17,8 +16,10 @@ import (
 // after the registry has revoked its login.
 const addressLife = time.Minute
 
-// signedAddresses remembers where a registry has redirected the reads of one transfer.
-type signedAddresses struct {
+// SignedAddresses remembers where a registry has redirected the reads of one transfer of one blob.
+// With it, OpenRangeWith goes straight to that storage. No other request does that, so whoever
+// checks a permission always asks the registry. The zero value is ready.
+type SignedAddresses struct {
 	mu   sync.Mutex
 	last *signedAddress
 	// singleUse is set if the storage has refused an address before it has ever accepted one again.
@@ -35,19 +36,11 @@ type signedAddress struct {
 	asked    time.Time
 }
 
-type addressesKey struct{}
-
-// ReuseAddresses returns a context for the transfer of one blob. With it, OpenRange goes straight
-// to the storage to which the registry has redirected an earlier range. No other request does that,
-// so whoever checks a permission always asks the registry.
-func ReuseAddresses(ctx context.Context) context.Context {
-	return context.WithValue(ctx, addressesKey{}, new(signedAddresses))
-}
-
-// requestRange sends a request for the bytes of a blob from off on.
-func (r *Repository) requestRange(req *http.Request, desc ocispec.Descriptor, off int64) (*http.Response, error) {
-	known, ok := req.Context().Value(addressesKey{}).(*signedAddresses)
-	if !ok || r.IsMirror() {
+// requestRange sends a request for the bytes of a blob from off on. known may be nil.
+func (r *Repository) requestRange(
+	req *http.Request, desc ocispec.Descriptor, off int64, known *SignedAddresses,
+) (*http.Response, error) {
+	if known == nil || r.IsMirror() {
 		return r.do(req)
 	}
 	if address := known.find(r, req); address != nil {
@@ -88,7 +81,7 @@ func (a *signedAddress) request(req *http.Request) *http.Request {
 	return direct
 }
 
-func (s *signedAddresses) find(repo *Repository, req *http.Request) *signedAddress {
+func (s *SignedAddresses) find(repo *Repository, req *http.Request) *signedAddress {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a := s.last
@@ -98,19 +91,19 @@ func (s *signedAddresses) find(repo *Repository, req *http.Request) *signedAddre
 	return a
 }
 
-func (s *signedAddresses) keep(a *signedAddress) {
+func (s *SignedAddresses) keep(a *signedAddress) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.last = a
 }
 
-func (s *signedAddresses) noteAccepted() {
+func (s *SignedAddresses) noteAccepted() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.accepted = true
 }
 
-func (s *signedAddresses) forget(a *signedAddress, refused bool) {
+func (s *SignedAddresses) forget(a *signedAddress, refused bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if refused && !s.accepted {

@@ -59,9 +59,9 @@ func (s *signingRegistry) open(name, user string) *Repository {
 	return repo
 }
 
-func readHundred(ctx context.Context, repo *Repository, off int64) error {
+func readHundred(ctx context.Context, repo *Repository, off int64, known *SignedAddresses) error {
 	blob, desc := blobOf(1000)
-	body, err := repo.OpenRange(ctx, desc, off, 100)
+	body, err := repo.OpenRangeWith(ctx, desc, off, 100, ReadOptions{Addresses: known})
 	if err != nil {
 		return err
 	}
@@ -101,9 +101,9 @@ func TestSignedAddressesAreReused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := startSigning(t, tc.inStorage)
-				ctx, repo := ReuseAddresses(t.Context()), s.open("m", "reader")
+				ctx, repo, known := t.Context(), s.open("m", "reader"), new(SignedAddresses)
 				for i := range int64(10) {
-					if err := readHundred(ctx, repo, 100*i); err != nil {
+					if err := readHundred(ctx, repo, 100*i, known); err != nil {
 						t.Fatal(err)
 					}
 					<-time.After(tc.pause) // virtual time
@@ -119,8 +119,8 @@ func TestSignedAddressesAreReused(t *testing.T) {
 func TestSignedAddressesGrantNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := startSigning(t, nil)
-		ctx, repo := ReuseAddresses(t.Context()), s.open("m", "reader")
-		if err := readHundred(ctx, repo, 0); err != nil {
+		ctx, repo, known := t.Context(), s.open("m", "reader"), new(SignedAddresses)
+		if err := readHundred(ctx, repo, 0, known); err != nil {
 			t.Fatal(err)
 		}
 		refused := func(what string, err error) {
@@ -128,18 +128,18 @@ func TestSignedAddressesGrantNothing(t *testing.T) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
-		refused("another login", readHundred(ctx, s.open("m", "stranger"), 0))
-		refused("another repository", readHundred(ctx, s.open("other", "reader"), 0))
+		refused("another login", readHundred(ctx, s.open("m", "stranger"), 0, known))
+		refused("another repository", readHundred(ctx, s.open("other", "reader"), 0, known))
 		s.revoked.Store(true)
-		refused("another transfer", readHundred(ReuseAddresses(t.Context()), repo, 0))
+		refused("another transfer", readHundred(ctx, repo, 0, new(SignedAddresses)))
 		_, desc := blobOf(1000)
 		_, other := blobOf(999)
-		_, err := repo.OpenRange(ctx, other, 0, 1)
+		_, err := repo.OpenRangeWith(ctx, other, 0, 1, ReadOptions{Addresses: known})
 		refused("another blob", err)
 		refused("a check", repo.Check(ctx, desc))
 		_, err = repo.Request(ctx, http.MethodGet, "blobs/"+desc.Digest.String(), FirstByte())
 		refused("a check by GET", err)
 		<-time.After(addressLife) // virtual time
-		refused("a minute later", readHundred(ctx, repo, 100))
+		refused("a minute later", readHundred(ctx, repo, 100, known))
 	})
 }

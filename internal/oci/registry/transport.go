@@ -114,10 +114,10 @@ func (t *transport) CloseIdleConnections() {
 }
 
 // RoundTrip implements http.RoundTripper. A slow connection ends the transfer of a blob with pace.ErrSlow, if the
-// context has a pace.Transfer. For other answers, RoundTrip replaces the connection itself.
+// request has a pace.Transfer. For other answers, RoundTrip replaces the connection itself.
 func (t *transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if isUpload(req) || isBlobRead(req) {
-		return t.sendWatched(req, pace.TransferOf(req.Context()))
+		return t.sendWatched(req, watchersOf(req).transfer)
 	}
 	return t.fetchDocument(req)
 }
@@ -158,7 +158,7 @@ func (t *transport) sendWatched(req *http.Request, transfer *pace.Transfer) (*ht
 		watch.Stop()
 		return resp, watch.Explain(err)
 	}
-	resp.Body = pace.Answer(ctx, resp, t.Connections)
+	resp.Body = watch.Answer(resp, t.Connections)
 	return resp, nil
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/traffic/pace"
 )
 
 // An upload is identified by its location, a URL that changes with every answer of the registry. A caller that saves
@@ -111,6 +112,8 @@ type Part struct {
 	// AskFirst lets the registry refuse the request before its body is sent. That costs a round trip.
 	// Without it, a refusal may look like a broken connection.
 	AskFirst bool
+	// Transfer ends the request with pace.ErrSlow if its connection is slow. It may be nil.
+	Transfer *pace.Transfer
 }
 
 // SendPart streams bytes to an upload. It sends one request, and neither retries it nor logs in again.
@@ -143,7 +146,7 @@ func (r *Repository) partRequest(ctx context.Context, location string, p Part, b
 	if p.Length == 0 {
 		body = http.NoBody
 	}
-	req, err := r.uploadRequest(ctx, method, location, body)
+	req, err := r.uploadRequest(watchers{transfer: p.Transfer}.addTo(ctx), method, location, body)
 	if err != nil {
 		return nil, err
 	}

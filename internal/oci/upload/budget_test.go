@@ -18,6 +18,7 @@ import (
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/tier"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // crowd counts what runs at once.
@@ -35,7 +36,7 @@ func (c *crowd) add(n int) (now int) {
 }
 
 func zeroBlob(size int64) Blob {
-	return Blob{Size: size, Open: func(context.Context) (Stream, error) { return &zeros{size}, nil }}
+	return Blob{Size: size, Open: func(context.Context, readahead.Caller) (Stream, error) { return &zeros{size}, nil }}
 }
 
 // sendModel sends blobs as package publish does, and returns the virtual seconds. open counts them.
@@ -44,7 +45,7 @@ func sendModel(t *testing.T, target Target, turns *Turns, blobs int, blob Blob, 
 	u.Turns = turns
 	var group sync.WaitGroup
 	for i := range blobs {
-		ctx, leave, err := turns.Enter(t.Context(), blobs-i)
+		leave, err := turns.Enter(t.Context(), blobs-i)
 		if err != nil {
 			t.Error(err)
 			break
@@ -53,7 +54,7 @@ func sendModel(t *testing.T, target Target, turns *Turns, blobs int, blob Blob, 
 			defer leave()
 			open.add(1)
 			defer open.add(-1)
-			if _, err := u.Send(ctx, blob); err != nil {
+			if _, err := u.Send(t.Context(), blob); err != nil {
 				t.Error(err)
 			}
 		})
@@ -133,7 +134,9 @@ func TestRefusalsReduceTheUploads(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			seconds := sendModel(t, repo, NewTurns(NewBudget(32), 0, false), 60*allowed, zeroBlob(1000), new(crowd))
+			turns := NewTurns(NewBudget(32), 0, false)
+			defer repo.OnThrottle(turns.Throttle)()
+			seconds := sendModel(t, repo, turns, 60*allowed, zeroBlob(1000), new(crowd))
 			if t.Logf("%d allowed: %.0f s, %d refusals", allowed, seconds, refused.now); seconds > 90 || refused.now == 0 || refused.now > 10*allowed {
 				t.Fail()
 			}

@@ -9,6 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // readAhead is how many blocks a feed holds: 8 MiB.
@@ -28,7 +29,6 @@ type feed struct {
 	free    chan []byte
 	stop    context.CancelFunc
 	reading sync.WaitGroup
-	meter   *flowmeter.Meter // may be nil
 
 	current block
 	rest    []byte // of current
@@ -39,15 +39,16 @@ type feed struct {
 type streamError struct{ error }
 
 // startFeed begins to read a blob at a mark. size may be -1, and turn nil. The caller closes the feed.
-func startFeed(ctx context.Context, from *Mark, size int64, turn *turn) *feed {
+func startFeed(
+	ctx context.Context, from *Mark, size int64, turn *turn, caller readahead.Caller,
+) *feed {
 	f := &feed{full: make(chan block, readAhead+1), free: make(chan []byte, readAhead), at: from.At}
 	for range readAhead {
 		f.free <- nil // allocated when it is needed
 	}
-	f.meter = flowmeter.From(ctx)
 	ctx, f.stop = context.WithCancel(ctx)
 	f.reading.Go(func() {
-		if err := f.readBlocks(ctx, from, size, turn); err != nil {
+		if err := f.readBlocks(ctx, from, size, turn, caller); err != nil {
 			f.full <- block{err: streamError{err}}
 		}
 	})
@@ -55,9 +56,12 @@ func startFeed(ctx context.Context, from *Mark, size int64, turn *turn) *feed {
 }
 
 // readBlocks passes the last block on together with the result of the verification.
-func (f *feed) readBlocks(ctx context.Context, from *Mark, size int64, turn *turn) error {
-	ctx, filled := turn.measure(ctx, from.At)
-	stream, err := from.Open(ctx)
+func (f *feed) readBlocks(
+	ctx context.Context, from *Mark, size int64, turn *turn, caller readahead.Caller,
+) error {
+	arrived, filled := turn.measure(from.At)
+	caller.Arrived = arrived
+	stream, err := from.Open(ctx, caller)
 	if err != nil {
 		return err
 	}
@@ -139,6 +143,7 @@ func (f *feed) skipTo(offset int64) error {
 // body gives the bytes of a feed up to end to one request.
 type body struct {
 	feed     *feed
+	meter    *flowmeter.Meter // may be nil
 	end      int64
 	commits  bool         // the request also commits the blob
 	taken    atomic.Int64 // feed.at after the last Read
@@ -161,7 +166,7 @@ func (b *body) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n := copy(p, b.feed.take(min(int64(len(p)), b.end-b.feed.at)))
-	b.feed.meter.CountBytes(flowmeter.Writing, n)
+	b.meter.CountBytes(flowmeter.Writing, n)
 	b.taken.Store(b.feed.at)
 	return n, nil
 }
@@ -171,8 +176,8 @@ func (b *body) awaitBytes() error {
 	if len(b.feed.rest) > 0 {
 		return nil
 	}
-	b.feed.meter.End(flowmeter.Writing)
-	defer b.feed.meter.Begin(flowmeter.Writing)
+	b.meter.End(flowmeter.Writing)
+	defer b.meter.Begin(flowmeter.Writing)
 	return b.feed.await(b.detached)
 }
 

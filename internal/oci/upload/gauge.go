@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/concurrent"
-	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // The buffers between source and registry hold several seconds of a slow link. Bytes pass the slower
@@ -55,19 +54,20 @@ func (g *gauge) add(isEmpty bool, now time.Time) (changed bool) {
 // ends are the offsets of a blob at its source and at the registry.
 type ends struct{ arrived, delivered int64 }
 
-// measure follows the reading of a blob from an offset on. It returns the context for the stream, and a function for
-// the bytes of each block. These count only if the stream reports no arrivals, which are far more even.
-func (t *turn) measure(ctx context.Context, offset int64) (_ context.Context, filled func(n int)) {
+// measure follows the reading of a blob from an offset on. It returns a readahead.Caller.Arrived,
+// and a function for the bytes of each block. These count only if the stream reports no arrivals,
+// which are far more even.
+func (t *turn) measure(offset int64) (arrived, filled func(n int)) {
 	if t == nil {
-		return ctx, func(int) {}
+		return nil, func(int) {}
 	}
 	t.arrived.Store(offset)
 	var reports atomic.Bool
-	ctx = readahead.WithArrivals(ctx, func(n int) {
+	arrived = func(n int) {
 		reports.Store(true)
 		t.arrived.Add(int64(n))
-	})
-	return ctx, func(n int) {
+	}
+	return arrived, func(n int) {
 		if !reports.Load() {
 			t.arrived.Add(int64(n))
 		}

@@ -35,8 +35,8 @@ func TestTrialsFindTheSlowerEnd(t *testing.T) {
 				}
 				tuner := readahead.NewTuner(readahead.Limits{Least: 4, Most: 32, Total: 32})
 				turns := NewTurns(NewBudget(32), 0, true)
-				shard := Blob{Size: size, Open: func(ctx context.Context) (Stream, error) {
-					file := readahead.File{Size: size, RangeBytes: 4 * mib, Fetch: fetch}
+				shard := Blob{Size: size, Open: func(ctx context.Context, caller readahead.Caller) (Stream, error) {
+					file := readahead.File{Size: size, RangeBytes: 4 * mib, Fetch: fetch, Caller: caller}
 					return &rangedZeros{zeros{size}, readahead.Open(ctx, tuner, file, 0)}, nil
 				}}
 				target := limitedTarget{link: rate.NewLimiter(16*mib, Block), perConnection: each.upload}

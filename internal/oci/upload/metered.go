@@ -11,41 +11,43 @@ import (
 	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 )
 
-// meteredTarget tells the flowmeter.Meter of a context for how long uploads wait for the registry. A blob
+// meteredTarget tells a flowmeter.Meter for how long uploads wait for the registry. A blob
 // that waits for its turn does not count, and body.Read leaves out the wait for the stream.
-type meteredTarget struct{ Target }
+type meteredTarget struct {
+	Target
+	meter *flowmeter.Meter // may be nil
+}
 
-func beginWriting(ctx context.Context) (end func()) {
-	meter := flowmeter.From(ctx)
-	meter.Begin(flowmeter.Writing)
-	return func() { meter.End(flowmeter.Writing) }
+func (t meteredTarget) beginWriting() (end func()) {
+	t.meter.Begin(flowmeter.Writing)
+	return func() { t.meter.End(flowmeter.Writing) }
 }
 
 func (t meteredTarget) OpenUpload(ctx context.Context) (registry.Upload, error) {
-	defer beginWriting(ctx)()
+	defer t.beginWriting()()
 	return t.Target.OpenUpload(ctx)
 }
 
 func (t meteredTarget) SendPart(ctx context.Context, location string, p registry.Part) (registry.Upload, error) {
-	defer beginWriting(ctx)()
+	defer t.beginWriting()()
 	return t.Target.SendPart(ctx, location, p)
 }
 
 func (t meteredTarget) CommitUpload(ctx context.Context, location string, d digest.Digest, size int64) error {
-	defer beginWriting(ctx)()
+	defer t.beginWriting()()
 	return t.Target.CommitUpload(ctx, location, d, size)
 }
 
 // Attempts counts the pauses between attempts, such as those after a 429.
 func (t meteredTarget) Attempts(ctx context.Context) iter.Seq[*retry.Attempt] {
 	return func(yield func(*retry.Attempt) bool) {
-		endPause := beginWriting(ctx)
+		endPause := t.beginWriting()
 		for attempt := range t.Target.Attempts(ctx) {
 			endPause()
 			if !yield(attempt) {
 				return
 			}
-			endPause = beginWriting(ctx)
+			endPause = t.beginWriting()
 		}
 		endPause()
 	}

@@ -14,7 +14,9 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 	"github.com/shoal-project/shoal/internal/traffic/pace"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // transfer is one call of Send.
@@ -26,6 +28,8 @@ type transfer struct {
 	seen   evidence
 	pace   pace.Transfer
 	turn   *turn
+	caller readahead.Caller
+	meter  *flowmeter.Meter // may be nil
 	log    *slog.Logger
 
 	sockets   *sockets
@@ -81,7 +85,7 @@ func (t *transfer) sendRest(ctx context.Context) error {
 	}
 	form := t.chooseForm()
 	if form == onePut && t.blob.Digest == "" || form != onePatch && t.blob.Size < 0 {
-		size, d, err := Measure(ctx, t.blob)
+		size, d, err := Measure(ctx, t.blob, t.caller)
 		if err != nil {
 			return streamError{err}
 		}
@@ -92,7 +96,7 @@ func (t *transfer) sendRest(ctx context.Context) error {
 	if err := t.wait(ctx, t.turn.waitToRead); err != nil {
 		return err
 	}
-	feed := startFeed(ctx, cmp.Or(t.mark, &Mark{Open: t.blob.Open}), t.blob.Size, t.turn)
+	feed := startFeed(ctx, cmp.Or(t.mark, &Mark{Open: t.blob.Open}), t.blob.Size, t.turn, t.caller)
 	defer feed.close()
 	t.confirmed.Store(t.has)
 	defer t.turn.follow(ctx, feed, t.delivered)()
@@ -157,8 +161,10 @@ func (t *transfer) chooseForm() form {
 }
 
 // Measure reads a blob to its end without sending it, and returns its size and digest.
-func Measure(ctx context.Context, blob Blob) (int64, digest.Digest, error) {
-	feed := startFeed(ctx, &Mark{Open: blob.Open}, blob.Size, nil)
+func Measure(
+	ctx context.Context, blob Blob, caller readahead.Caller,
+) (int64, digest.Digest, error) {
+	feed := startFeed(ctx, &Mark{Open: blob.Open}, blob.Size, nil, caller)
 	defer feed.close()
 	if failed, ok := errors.AsType[streamError](feed.skipTo(math.MaxInt64)); ok {
 		return 0, "", failed.error
@@ -224,11 +230,14 @@ func (t *transfer) saveMark(m *Mark) error {
 
 // sendPart sends one request with the next bytes of the feed.
 func (t *transfer) sendPart(ctx context.Context, feed *feed, r request) (registry.Upload, error) {
-	b := &body{feed: feed, end: r.offset + r.length, detached: make(chan struct{})}
+	b := &body{feed: feed, meter: t.meter, end: r.offset + r.length, detached: make(chan struct{})}
 	if r.length < 0 {
 		b.end = math.MaxInt64
 	}
-	part := registry.Part{Body: b, Offset: r.offset, Length: r.length, Whole: r.form != inChunks, AskFirst: t.askFirst}
+	part := registry.Part{
+		Body: b, Offset: r.offset, Length: r.length, Whole: r.form != inChunks,
+		AskFirst: t.askFirst, Transfer: &t.pace,
+	}
 	if r.form == onePut {
 		part.Commit, b.commits = t.blob.Digest, true
 	}
@@ -237,7 +246,7 @@ func (t *transfer) sendPart(ctx context.Context, feed *feed, r request) (registr
 	w := &wire{body: b}
 	t.wire.Store(w)
 	watching.Go(func() { t.watchProgress(w) })
-	answer, err := t.target.SendPart(t.sockets.attach(pace.WithTransfer(ctx, &t.pace), w), t.location, part)
+	answer, err := t.target.SendPart(t.sockets.attach(ctx, w), t.location, part)
 	t.wire.Store(nil)
 	b.detach()
 	watching.Wait()

@@ -57,14 +57,25 @@ func NewTurns(budget *Budget, fixed int, inOrder bool) *Turns {
 }
 
 // Enter waits until the work on a further blob may begin. waiting is how many have not begun,
-// including this one. The work uses the returned context, and ends with leave.
-func (t *Turns) Enter(ctx context.Context, waiting int) (_ context.Context, leave func(), err error) {
+// including this one. The work ends with leave.
+func (t *Turns) Enter(ctx context.Context, waiting int) (leave func(), err error) {
 	if err := t.share.enter(ctx, t.wanted, waiting); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	ctx = readahead.WithMemory(ctx, t.share.budget.ranges)
-	return retry.OnThrottle(ctx, func() { t.tuner.Throttle(time.Now()) }), t.share.leave, nil
+	return t.share.leave, nil
 }
+
+// Caller returns what the work on a blob reads its source with: the memory of the budget, and
+// Throttle. t may be nil.
+func (t *Turns) Caller() readahead.Caller {
+	if t == nil {
+		return readahead.Caller{}
+	}
+	return readahead.Caller{Memory: t.share.budget.ranges, Throttled: t.Throttle}
+}
+
+// Throttle records that the source or the registry has refused a request as one too many.
+func (t *Turns) Throttle() { t.tuner.ThrottleNow() }
 
 // wanted returns on how many blobs the transfer should work. Those that only send their buffers leave
 // the source to further ones.

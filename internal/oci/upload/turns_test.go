@@ -71,22 +71,22 @@ func (*zeros) Close()                         {}
 
 const shardSize = 1000 * mib
 
-func openZeros(context.Context) (Stream, error) { return &zeros{shardSize}, nil }
+func openZeros(context.Context, readahead.Caller) (Stream, error) { return &zeros{shardSize}, nil }
 
 // sendShards returns after how many virtual seconds each of four shards was complete.
-func sendShards(t *testing.T, target limitedTarget, open func(context.Context) (Stream, error)) (seconds []float64) {
+func sendShards(t *testing.T, target limitedTarget, open OpenFunc) (seconds []float64) {
 	u, began := New(target, slog.New(slog.DiscardHandler)), time.Now()
 	u.Turns = NewTurns(NewBudget(32), 0, true)
 	var mu sync.Mutex
 	var group errgroup.Group
 	for i := range 4 {
-		ctx, leave, err := u.Turns.Enter(t.Context(), 4-i)
+		leave, err := u.Turns.Enter(t.Context(), 4-i)
 		if err != nil {
 			t.Fatal(err)
 		}
 		group.Go(func() error {
 			defer leave()
-			_, err := u.Send(ctx, Blob{Size: shardSize, Open: open})
+			_, err := u.Send(t.Context(), Blob{Size: shardSize, Open: open})
 			mu.Lock()
 			defer mu.Unlock()
 			seconds = append(seconds, time.Since(began).Seconds())
@@ -150,7 +150,9 @@ func TestTurnsWithASlowSource(t *testing.T) {
 			return nil
 		}}
 		tuner := readahead.NewTuner(readahead.Limits{Least: 4, Most: 4})
-		seconds := sendShards(t, limitedTarget{link: rate.NewLimiter(1000*mib, Block), perConnection: 1000 * mib}, func(ctx context.Context) (Stream, error) {
+		seconds := sendShards(t, limitedTarget{link: rate.NewLimiter(1000*mib, Block), perConnection: 1000 * mib}, func(ctx context.Context, caller readahead.Caller) (Stream, error) {
+			file := file
+			file.Caller = caller
 			return &rangedZeros{zeros{shardSize}, readahead.Open(ctx, tuner, file, 0)}, nil
 		})
 		for i, s := range seconds {
@@ -165,11 +167,11 @@ func TestTurnsWithASlowSource(t *testing.T) {
 func TestTurnsPassAStalledBlob(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var opened atomic.Int64
-		seconds := sendShards(t, limitedTarget{link: rate.NewLimiter(25*mib, Block), perConnection: 1000 * mib}, func(ctx context.Context) (Stream, error) {
+		seconds := sendShards(t, limitedTarget{link: rate.NewLimiter(25*mib, Block), perConnection: 1000 * mib}, func(ctx context.Context, caller readahead.Caller) (Stream, error) {
 			if opened.Add(1) == 1 {
 				<-time.After(time.Hour) // virtual time
 			}
-			return openZeros(ctx)
+			return openZeros(ctx, caller)
 		})
 		if seconds[2] > 130 {
 			t.Errorf("the other shards are complete after %.0f s", seconds[2])

@@ -19,6 +19,8 @@ import (
 
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // Block is how many bytes are read from a Stream at once. Marks are at its multiples.
@@ -46,11 +48,14 @@ type Stream interface {
 	Close()
 }
 
+// OpenFunc opens a Stream, which passes caller on to its source.
+type OpenFunc func(ctx context.Context, caller readahead.Caller) (Stream, error)
+
 // Mark is a position in a blob, together with the state of its hashes there.
 type Mark struct {
 	At int64
 	// Open returns a stream that begins at byte At.
-	Open func(ctx context.Context) (Stream, error)
+	Open OpenFunc
 	// Save stores the mark for the next process. It may be nil.
 	Save func(location string) error
 }
@@ -61,7 +66,7 @@ type Blob struct {
 	Size   int64
 	Digest digest.Digest
 	// Open returns a stream that begins at byte 0.
-	Open func(ctx context.Context) (Stream, error)
+	Open OpenFunc
 	// Saved is the mark that an earlier process has saved with Location, or nil.
 	Saved    *Mark
 	Location string
@@ -87,6 +92,8 @@ func (e *DamagedError) Unwrap() error { return e.Err }
 type Uploader struct {
 	// Turns decides how many blobs are sent at once. It may be nil.
 	Turns *Turns
+	// Meter is told for how long uploads wait for the registry. It may be nil.
+	Meter *flowmeter.Meter
 
 	target  Target
 	log     *slog.Logger
@@ -98,7 +105,7 @@ type Uploader struct {
 
 // New returns an Uploader that knows nothing about its registry yet.
 func New(target Target, log *slog.Logger) *Uploader {
-	return &Uploader{target: meteredTarget{target}, log: log, sockets: sockets{log: log}, learned: method{limit: maxChunk}}
+	return &Uploader{target: target, log: log, sockets: sockets{log: log}, learned: method{limit: maxChunk}}
 }
 
 // AvoidBBR keeps the host's congestion control. Call it before Send.
@@ -110,8 +117,9 @@ func (u *Uploader) Send(ctx context.Context, blob Blob) (resumed int64, err erro
 	u.mu.Lock()
 	first := u.learned
 	u.mu.Unlock()
-	t := newTransfer(u.target, blob, first, u.log)
+	t := newTransfer(meteredTarget{u.target, u.Meter}, blob, first, u.log)
 	t.turn, t.sockets = u.Turns.join(blob.Size), &u.sockets
+	t.caller, t.meter = u.Turns.Caller(), u.Meter
 	defer t.turn.end()
 	if err := t.sendWithRetries(ctx); err != nil {
 		return 0, err
@@ -137,7 +145,7 @@ func (u *Uploader) learn(m method) {
 
 // Bytes returns a blob that is in memory. d is its digest.
 func Bytes(content []byte, d digest.Digest) Blob {
-	return Blob{Size: int64(len(content)), Digest: d, Open: func(context.Context) (Stream, error) {
+	return Blob{Size: int64(len(content)), Digest: d, Open: func(context.Context, readahead.Caller) (Stream, error) {
 		return &memoryStream{content, d}, nil
 	}}
 }

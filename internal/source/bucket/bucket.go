@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/choice"
 	"github.com/shoal-project/shoal/internal/source"
 	"github.com/shoal-project/shoal/internal/source/remote"
+	"github.com/shoal-project/shoal/internal/traffic/pace"
 )
 
 // Config says which objects are the model. Only Bucket is required.
@@ -146,6 +147,10 @@ func ParseURL(scheme, url string) (bucket, path string, err error) {
 
 // repeat calls f, which sends a request about the object or folder key, until it succeeds. See
 // remote.Options.Repeat. The error is an *Error, or ctx's own.
-func (s *Source) repeat(ctx context.Context, key string, f func(ctx context.Context, alive func()) error) error {
-	return s.cfg.Repeat(ctx, key, storeErrors{s}, f)
+func (s *Source) repeat(
+	ctx context.Context, o *remote.Options, key string, f func(ctx context.Context) error,
+) error {
+	return o.Repeat(ctx, key, storeErrors{s}, func(ctx context.Context, watch *pace.Watch) error {
+		return f(withWatch(ctx, watch))
+	})
 }

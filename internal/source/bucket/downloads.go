@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/internal/model/choice"
+	"github.com/shoal-project/shoal/internal/source/remote"
 )
 
 // clientNotes are the objects that Hugging Face's client has left in a folder before it was uploaded:
@@ -30,7 +31,7 @@ func (n clientNotes) add(file string, o Object) {
 func (s *Source) downloads(notes clientNotes) (all []choice.Download) {
 	for _, dir := range slices.Sorted(maps.Keys(notes)) {
 		open := func(ctx context.Context, note string) (io.ReadCloser, error) {
-			return s.openObject(ctx, notes[dir][note], 0, s.cfg.OpenHead)
+			return s.openObject(ctx, &s.cfg.Options, notes[dir][note], 0, (*remote.Options).OpenHead)
 		}
 		all = append(all, choice.Download{Dir: dir, Part: ".", Notes: slices.Sorted(maps.Keys(notes[dir])), Open: open})
 	}

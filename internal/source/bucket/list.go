@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/choice"
 	"github.com/shoal-project/shoal/internal/source"
+	"github.com/shoal-project/shoal/internal/source/remote"
 )
 
 // parallelHeads is the number of objects whose checksums are requested at once.
@@ -29,7 +30,9 @@ func (s *Source) List(ctx context.Context) ([]model.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	check := func(ctx context.Context, i int) error { return s.checkObject(ctx, &objects[i]) }
+	check := func(ctx context.Context, i int) error {
+		return s.checkObject(ctx, &s.cfg.Options, &objects[i])
+	}
 	if err := concurrent.Times(ctx, len(objects), parallelHeads, check); err != nil {
 		return nil, err
 	}
@@ -83,7 +86,7 @@ func (s *Source) listPage(
 	} else if err != nil {
 		return nil, "", fmt.Errorf("%s: %w", s, err)
 	}
-	err = s.repeat(ctx, s.prefix, func(ctx context.Context, _ func()) (err error) {
+	err = s.repeat(ctx, &s.cfg.Options, s.prefix, func(ctx context.Context) (err error) {
 		page, next, err = s.store.List(ctx, prefix, token)
 		return err
 	})
@@ -108,7 +111,7 @@ func (s *Source) listSingle(ctx context.Context, folderErr error) ([]Object, err
 	case i < 0:
 		return nil, cmp.Or(folderErr, err)
 	case page[i].Size == 0: // it marks a folder, unless it is a link
-		return nil, s.checkObject(ctx, &page[i])
+		return nil, s.checkObject(ctx, &s.cfg.Options, &page[i])
 	default:
 		return page[i : i+1], nil
 	}
@@ -215,8 +218,8 @@ func markedFolder(path string, rules model.Rules) (dir string, ok bool) {
 }
 
 // checkObject checks that the object has not changed since it was listed, and sets its checksum.
-func (s *Source) checkObject(ctx context.Context, o *Object) error {
-	return s.repeat(ctx, o.Key, func(ctx context.Context, _ func()) error {
+func (s *Source) checkObject(ctx context.Context, options *remote.Options, o *Object) error {
+	return s.repeat(ctx, options, o.Key, func(ctx context.Context) error {
 		size, checksum, err := s.store.Head(ctx, *o)
 		_, isNoFile := errors.AsType[NotFileError](err)
 		switch {

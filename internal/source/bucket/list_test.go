@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/source"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // keyStore has objects whose content is their key, except that keys which end with "/", "$" or
@@ -66,7 +67,7 @@ func TestChoiceOfObjects(t *testing.T) {
 			!strings.Contains(fmt.Sprint(s.Warnings()), tc.warning) {
 			t.Fatalf("%s: %q, %v, with %q and %q", name, paths, err, s.Warnings(), left)
 		}
-		r, err := s.Open(t.Context(), "w", 1)
+		r, err := s.Open(t.Context(), "w", 1, readahead.Caller{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/internal/source/remote"
 	"github.com/shoal-project/shoal/internal/source/s3"
 	"github.com/shoal-project/shoal/internal/testkit/faults"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // troubledStore has the object m/f. Its first answers with a listing or with content have a fault.
@@ -80,7 +81,9 @@ func TestSlowConnections(t *testing.T) {
 					if _, err := s.List(t.Context()); err != nil {
 						t.Fatal(err)
 					}
-					file, err := s.Open(t.Context(), "f", 0)
+					var arrived atomic.Int64
+					caller := readahead.Caller{Arrived: func(n int) { arrived.Add(int64(n)) }}
+					file, err := s.Open(t.Context(), "f", 0, caller)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -88,6 +91,9 @@ func TestSlowConnections(t *testing.T) {
 					got, err := io.ReadAll(file)
 					if err != nil || !bytes.Equal(got, content) || time.Since(began).Seconds() > tc.seconds {
 						t.Errorf("%d bytes after %v: %v", len(got), time.Since(began), err)
+					}
+					if arrived.Load() != int64(len(content)) {
+						t.Errorf("the caller was told of %d bytes", arrived.Load())
 					}
 				})
 			})

@@ -26,6 +26,14 @@ const (
 	maxListing  = 16 << 20 // a page of a listing: 1000 keys of at most 3 KiB
 )
 
+type watchKey struct{}
+
+// withWatch returns the context for a request of a Store, from which Transport takes the watch.
+// The SDK of OSS offers no other way to it.
+func withWatch(ctx context.Context, watch *pace.Watch) context.Context {
+	return context.WithValue(ctx, watchKey{}, watch)
+}
+
 // RoundTrip implements http.RoundTripper.
 func (t Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	resp, err := t.Base.RoundTrip(r)
@@ -40,7 +48,9 @@ func (t Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		return nil, newRefusal(resp.StatusCode, resp.Header, raw)
 	}
-	resp.Body = pace.Answer(r.Context(), resp, t)
+	if watch, ok := r.Context().Value(watchKey{}).(*pace.Watch); ok {
+		resp.Body = watch.Answer(resp, t)
+	}
 	if stream.IsWholeRange(resp) || r.Header.Get("Range") == "" {
 		resp.Body = http.MaxBytesReader(nil, resp.Body, maxListing)
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/model/choice"
 	"github.com/shoal-project/shoal/internal/source"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // Config says how a folder is read. The zero value is usable.
@@ -163,7 +164,9 @@ func (s *Source) BytesRead() int64 { return s.bytesRead.Load() }
 
 // Open implements publish.Source. Its errors wrap source.ErrChanged if the file is not the one that
 // was listed.
-func (s *Source) Open(_ context.Context, name string, offset int64) (io.ReadCloser, error) {
+func (s *Source) Open(
+	_ context.Context, name string, offset int64, _ readahead.Caller,
+) (io.ReadCloser, error) {
 	return s.openFile(name, offset, &s.bytesRead)
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -56,7 +57,7 @@ func TestListAndOpen(t *testing.T) {
 		t.Fatalf("listed %v", files)
 	}
 	for name := range files {
-		r, err := d.Open(t.Context(), name, 2)
+		r, err := d.Open(t.Context(), name, 2, readahead.Caller{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,7 +69,7 @@ func TestListAndOpen(t *testing.T) {
 	if d.BytesRead() != 6 {
 		t.Errorf("counted %d bytes", d.BytesRead())
 	}
-	if _, err := d.Open(t.Context(), "../x", 0); err == nil {
+	if _, err := d.Open(t.Context(), "../x", 0, readahead.Caller{}); err == nil {
 		t.Error("a file that was not listed was opened")
 	}
 }
@@ -124,12 +125,12 @@ func TestChangedFile(t *testing.T) {
 				if err := change(file); err != nil {
 					t.Fatal(err)
 				}
-				if _, err := d.Open(t.Context(), "f", 0); err == nil {
+				if _, err := d.Open(t.Context(), "f", 0, readahead.Caller{}); err == nil {
 					t.Errorf("%s %s went unnoticed", name, when)
 				}
 				continue
 			}
-			r, err := d.Open(t.Context(), "f", 0)
+			r, err := d.Open(t.Context(), "f", 0, readahead.Caller{})
 			if err != nil {
 				t.Fatal(err)
 			}

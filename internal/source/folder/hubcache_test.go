@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/source"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // hub creates the cache of a model as Hugging Face's client does, with a snapshot for each
@@ -61,7 +62,7 @@ func TestHubCache(t *testing.T) {
 		if diff := cmp.Diff(want, files); diff != "" {
 			t.Errorf("%s: %s", dir, diff)
 		}
-		r, err := d.Open(t.Context(), "sub/model.safetensors", 999)
+		r, err := d.Open(t.Context(), "sub/model.safetensors", 999, readahead.Caller{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/source"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // tree creates files with the content "x", and links for entries of the form "name>target". An
@@ -49,7 +50,7 @@ func describe(t *testing.T, root string, cfg Config) (string, error) {
 	files, err := s.List(t.Context())
 	var all []string
 	for _, f := range files {
-		r, err := s.Open(t.Context(), f.Path, 0)
+		r, err := s.Open(t.Context(), f.Path, 0, readahead.Caller{})
 		if err != nil {
 			t.Fatal(err)
 		}

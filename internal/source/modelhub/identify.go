@@ -216,10 +216,11 @@ func (s *Source) readSamples(ctx context.Context, commit string, samples []file,
 
 // readSample returns at most maxSampleBytes + 1 bytes.
 func (s *Source) readSample(ctx context.Context, commit, name string) (content []byte, err error) {
-	err = s.getFile(ctx, commit, name, "", func(ctx context.Context, answer *http.Response) (err error) {
-		content, err = io.ReadAll(io.LimitReader(pace.Answer(ctx, answer, s.client), maxSampleBytes+1))
+	read := func(watch *pace.Watch, answer *http.Response) (err error) {
+		content, err = io.ReadAll(io.LimitReader(watch.Answer(answer, s.client), maxSampleBytes+1))
 		return err
-	})
+	}
+	err = s.getFile(ctx, &s.cfg.Options, commit, name, "", read)
 	return content, err
 }
 
@@ -259,7 +260,7 @@ func (s *Source) head(ctx context.Context, commit, name string) (d description, 
 		return d, err
 	}
 	errs := s.errorsOf(http.MethodHead, at)
-	err = s.cfg.Repeat(ctx, name, errs, func(ctx context.Context, _ func()) error {
+	err = s.cfg.Repeat(ctx, name, errs, func(ctx context.Context, _ *pace.Watch) error {
 		// A URL of the storage is signed only for GET, and has the storage's own ETag.
 		isLast := func(redirect http.Header, to *url.URL) bool {
 			d = parseDescription(redirect, true)
@@ -288,16 +289,17 @@ func (s *Source) describe(ctx context.Context, commit string, f file) (descripti
 	if err != nil || d.size > 0 {
 		return d, err
 	}
-	err = s.getFile(ctx, commit, f.path, "", func(ctx context.Context, answer *http.Response) (err error) {
+	read := func(watch *pace.Watch, answer *http.Response) (err error) {
 		switch {
 		case answer.ContentLength >= 0:
 			d.size = answer.ContentLength
 		case f.size > maxPointerBytes:
 			d.size = f.size
 		default:
-			d.size, err = io.Copy(io.Discard, pace.Answer(ctx, answer, s.client))
+			d.size, err = io.Copy(io.Discard, watch.Answer(answer, s.client))
 		}
 		return err
-	})
+	}
+	err = s.getFile(ctx, &s.cfg.Options, commit, f.path, "", read)
 	return d, err
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/modelhubtest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 func TestMain(m *testing.M) {
@@ -146,7 +147,7 @@ func explained(t *testing.T, err error, parts ...string) {
 }
 
 func readAll(ctx context.Context, s *Source, path string, offset int64) ([]byte, error) {
-	r, err := s.Open(ctx, path, offset)
+	r, err := s.Open(ctx, path, offset, readahead.Caller{})
 	if err != nil {
 		return nil, err
 	}
@@ -309,7 +310,7 @@ func TestRead(t *testing.T) {
 			}
 		}
 		s := b.open(t, kind)
-		if _, err := s.Open(wait.Context(t), "small.json", 0); err == nil {
+		if _, err := s.Open(wait.Context(t), "small.json", 0, readahead.Caller{}); err == nil {
 			t.Error("a file that was not listed was opened")
 		}
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/internal/source/remote"
 	"github.com/shoal-project/shoal/internal/stream"
 	"github.com/shoal-project/shoal/internal/traffic/pace"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 const (
@@ -48,8 +49,11 @@ var (
 // Open implements publish.Source. It reads a file in the hub's storage with several ranges ahead,
 // and any other with one request. An error wraps source.ErrChanged if the hub no longer has the
 // commit that was listed.
-func (s *Source) Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error) {
-	d, err := s.newDownload(ctx, path, offset, s.cfg.Open)
+func (s *Source) Open(
+	ctx context.Context, path string, offset int64, caller readahead.Caller,
+) (io.ReadCloser, error) {
+	options := s.cfg.For(caller)
+	d, err := s.newDownload(ctx, options, path, offset, options.Open)
 	if err != nil {
 		return nil, err
 	}
@@ -61,16 +65,16 @@ func (s *Source) Open(ctx context.Context, path string, offset int64) (io.ReadCl
 
 // OpenHead opens a file for publish.Check. It does not read ahead in the hub's storage.
 func (s *Source) OpenHead(ctx context.Context, path string) (io.ReadCloser, error) {
-	if err := s.keepIfSmall(ctx, path); err != nil {
+	if err := s.keepIfSmall(ctx, &s.cfg.Options, path); err != nil {
 		return nil, err
 	}
-	return s.newDownload(ctx, path, 0, s.cfg.OpenHead)
+	return s.newDownload(ctx, &s.cfg.Options, path, 0, s.cfg.OpenHead)
 }
 
 // keepIfSmall reads a file outside the hub's storage into memory, if there is room. Each request for such a file counts
 // twice, because Hugging Face redirects to itself. ModelScope sends all of it for each range.
-func (s *Source) keepIfSmall(ctx context.Context, path string) error {
-	d, err := s.newDownload(ctx, path, 0, s.cfg.OpenHead)
+func (s *Source) keepIfSmall(ctx context.Context, options *remote.Options, path string) error {
+	d, err := s.newDownload(ctx, options, path, 0, options.OpenHead)
 	if err != nil {
 		return err
 	}
@@ -96,11 +100,14 @@ func (s *Source) KeptBytes() int64 { return s.keptBytes.Load() }
 
 // OpenRange returns n bytes of a file. If the hub's storage has the file, it requests just these. If that
 // ignores ranges, the error of Read is errors.ErrUnsupported.
-func (s *Source) OpenRange(ctx context.Context, path string, offset, n int64) (io.ReadCloser, error) {
-	if err := s.keepIfSmall(ctx, path); err != nil {
+func (s *Source) OpenRange(
+	ctx context.Context, path string, offset, n int64, paused remote.PauseFunc,
+) (io.ReadCloser, error) {
+	options := s.cfg.OnPause(paused)
+	if err := s.keepIfSmall(ctx, options, path); err != nil {
 		return nil, err
 	}
-	d, err := s.newDownload(ctx, path, offset, nil)
+	d, err := s.newDownload(ctx, options, path, offset, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -114,16 +121,17 @@ func (s *Source) OpenRange(ctx context.Context, path string, offset, n int64) (i
 	if d.inGit {
 		untilEnd.Request = d.requestRest
 	}
-	return s.cfg.OpenStream(ctx, untilEnd, offset), nil
+	return options.OpenStream(ctx, untilEnd, offset), nil
 }
 
 // Probe requests the first byte of a file of a commit, and so shows whether the token may read it. The file must
 // not be empty. It needs no List.
-func (s *Source) Probe(ctx context.Context, commit, path string) error {
-	return s.getFile(ctx, commit, path, "bytes=0-0", func(_ context.Context, answer *http.Response) error {
+func (s *Source) Probe(ctx context.Context, commit, path string, paused remote.PauseFunc) error {
+	read := func(_ *pace.Watch, answer *http.Response) error {
 		_, err := io.ReadFull(answer.Body, make([]byte, 1))
 		return err
-	})
+	}
+	return s.getFile(ctx, s.cfg.OnPause(paused), commit, path, "bytes=0-0", read)
 }
 
 // download is an open file.
@@ -140,7 +148,9 @@ type download struct {
 
 type openFunc = func(context.Context, remote.File, int64) io.ReadCloser
 
-func (s *Source) newDownload(ctx context.Context, path string, offset int64, ranges openFunc) (*download, error) {
+func (s *Source) newDownload(
+	ctx context.Context, options *remote.Options, path string, offset int64, ranges openFunc,
+) (*download, error) {
 	s.mu.Lock()
 	f, ok := s.listed[path]
 	commit := s.commit
@@ -160,12 +170,12 @@ func (s *Source) newDownload(ctx context.Context, path string, offset int64, ran
 		d.reader = io.NopCloser(bytes.NewReader((*content)[offset:]))
 		return d, nil
 	}
-	by := func(request func(context.Context, int64, int) (io.ReadCloser, error)) remote.File {
+	by := func(request remote.Request) remote.File {
 		return remote.File{Name: f.path, Size: f.size, Errors: s.errorsOf(http.MethodGet, at), Request: request}
 	}
-	d.reader = s.cfg.OpenStream(ctx, by(d.requestFromHub), offset)
+	d.reader = options.OpenStream(ctx, by(d.requestFromHub), offset)
 	d.openRanges = func() io.ReadCloser { return ranges(ctx, by(d.requestRange), d.offset) }
-	d.openStream = func() io.ReadCloser { return s.cfg.OpenStream(ctx, by(d.requestRest), d.offset) }
+	d.openStream = func() io.ReadCloser { return options.OpenStream(ctx, by(d.requestRest), d.offset) }
 	return d, nil
 }
 
@@ -210,32 +220,38 @@ func (d *download) locate(ctx context.Context, expired *url.URL) (*http.Response
 }
 
 // requestFromHub requests the rest of the file, or returns errInStorage.
-func (d *download) requestFromHub(ctx context.Context, offset int64, n int) (io.ReadCloser, error) {
+func (d *download) requestFromHub(
+	ctx context.Context, watch *pace.Watch, offset int64, n int,
+) (io.ReadCloser, error) {
 	whole, at, err := d.locate(ctx, nil)
 	switch {
 	case err != nil:
 		return nil, err
 	case whole != nil && offset == 0:
-		return d.bodyOf(ctx, whole, 0)
+		return d.bodyOf(watch, whole, 0)
 	case whole != nil:
 		whole.Body.Close()
 	case isStorage(at):
 		return nil, errInStorage
 	}
-	return d.requestRest(ctx, offset, n)
+	return d.requestRest(ctx, watch, offset, n)
 }
 
 // requestRest requests the rest of the file, also from a server that ignores ranges.
-func (d *download) requestRest(ctx context.Context, offset int64, n int) (io.ReadCloser, error) {
+func (d *download) requestRest(
+	ctx context.Context, watch *pace.Watch, offset int64, n int,
+) (io.ReadCloser, error) {
 	answer, err := d.sendRange(ctx, offset, n)
 	if err != nil {
 		return nil, err
 	}
-	return d.bodyOf(ctx, answer, offset)
+	return d.bodyOf(watch, answer, offset)
 }
 
 // requestRange requests one of several ranges, or returns errNoRanges.
-func (d *download) requestRange(ctx context.Context, offset int64, n int) (io.ReadCloser, error) {
+func (d *download) requestRange(
+	ctx context.Context, watch *pace.Watch, offset int64, n int,
+) (io.ReadCloser, error) {
 	answer, err := d.sendRange(ctx, offset, n)
 	if err != nil {
 		return nil, err
@@ -244,7 +260,7 @@ func (d *download) requestRange(ctx context.Context, offset int64, n int) (io.Re
 		answer.Body.Close()
 		return nil, errNoRanges
 	}
-	return d.bodyOf(ctx, answer, offset)
+	return d.bodyOf(watch, answer, offset)
 }
 
 // sendRange sends the request for a range. If the file's URL has expired, it gets a new one.
@@ -271,8 +287,8 @@ func (d *download) sendRange(ctx context.Context, offset int64, n int) (*http.Re
 }
 
 // bodyOf returns the bytes of an answer from offset on.
-func (d *download) bodyOf(ctx context.Context, answer *http.Response, offset int64) (io.ReadCloser, error) {
-	body := pace.Answer(ctx, answer, d.source.client)
+func (d *download) bodyOf(watch *pace.Watch, answer *http.Response, offset int64) (io.ReadCloser, error) {
+	body := watch.Answer(answer, d.source.client)
 	skip, err := stream.CheckRange(answer, offset, d.size)
 	if err == nil {
 		_, err = io.CopyN(io.Discard, body, skip)

@@ -40,14 +40,14 @@ func (s *Source) getJSON(ctx context.Context, path, revision string, decode func
 	if revision != s.cfg.Revision {
 		errs.commit = revision
 	}
-	err = s.cfg.Repeat(ctx, "", errs, func(ctx context.Context, _ func()) error {
+	err = s.cfg.Repeat(ctx, "", errs, func(ctx context.Context, watch *pace.Watch) error {
 		answer, from, err := s.sendRequest(ctx, http.MethodGet, at, "", nil)
 		if err != nil {
 			return err
 		}
 		defer answer.Body.Close()
 		got = reply{answer.Header, from}
-		raw, err := io.ReadAll(http.MaxBytesReader(nil, pace.Answer(ctx, answer, s.client), maxList))
+		raw, err := io.ReadAll(http.MaxBytesReader(nil, watch.Answer(answer, s.client), maxList))
 		switch {
 		case err != nil:
 			return err
@@ -73,18 +73,21 @@ func (s *Source) locateAtHub(commit, path string) (*url.URL, error) {
 }
 
 // getFile requests a file, or a span of it, and passes the answer to read. It needs no List.
-func (s *Source) getFile(ctx context.Context, commit, path, span string, read func(context.Context, *http.Response) error) error {
+func (s *Source) getFile(
+	ctx context.Context, options *remote.Options, commit, path, span string,
+	read func(*pace.Watch, *http.Response) error,
+) error {
 	at, err := s.locateAtHub(commit, path)
 	if err != nil {
 		return err
 	}
-	return s.cfg.Repeat(ctx, path, s.errorsOf(http.MethodGet, at), func(ctx context.Context, _ func()) error {
+	return options.Repeat(ctx, path, s.errorsOf(http.MethodGet, at), func(ctx context.Context, watch *pace.Watch) error {
 		answer, _, err := s.sendRequest(ctx, http.MethodGet, at, span, nil)
 		if err != nil {
 			return err
 		}
 		defer answer.Body.Close()
-		return read(ctx, answer)
+		return read(watch, answer)
 	})
 }
 

@@ -15,6 +15,8 @@ import (
 	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 	"github.com/shoal-project/shoal/internal/source/remote"
 	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/internal/traffic/pace"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // Server reads whole repositories of one hub for many callers, over the same connections. A mirror's shared endpoint
@@ -107,7 +109,7 @@ func (v *Server) Get(ctx context.Context, r Reader, target string) (body []byte,
 // answer counts only with the file's size, because a proxy may send its login page with status 200.
 func (v *Server) Probe(ctx context.Context, r Reader, e Entry) (hasRanges bool, err error) {
 	s := v.askerOf(r)
-	err = s.getFile(ctx, r.Revision, e.Path, "bytes=0-0", func(_ context.Context, answer *http.Response) error {
+	read := func(_ *pace.Watch, answer *http.Response) error {
 		hasRanges = answer.StatusCode == http.StatusPartialContent
 		isPage := answer.ContentLength < 0 && strings.HasPrefix(answer.Header.Get("Content-Type"), "text/html")
 		if _, err := stream.CheckRange(answer, 0, e.Size); err != nil || isPage {
@@ -115,30 +117,33 @@ func (v *Server) Probe(ctx context.Context, r Reader, e Entry) (hasRanges bool, 
 		}
 		_, err := io.ReadFull(answer.Body, make([]byte, 1))
 		return err
-	})
+	}
+	err = s.getFile(ctx, &s.cfg.Options, r.Revision, e.Path, "bytes=0-0", read)
 	return hasRanges, err
 }
 
 // OpenRange returns n bytes of a file, when the first one has arrived. n must not be 0.
-type OpenRange = func(ctx context.Context, offset, n int64) (io.ReadCloser, error)
+// throttled is as in readahead.Caller.
+type OpenRange = func(ctx context.Context, offset, n int64, throttled func()) (io.ReadCloser, error)
 
 // Open returns a file of the commit r.Revision. All its ranges together ask the hub once where its storage has the file.
 func (v *Server) Open(r Reader, e Entry) OpenRange {
 	s, f := v.sourceOf(r), file{path: e.Path, size: e.Size, location: new(location)}
-	return func(ctx context.Context, offset, n int64) (io.ReadCloser, error) {
+	return func(ctx context.Context, offset, n int64, throttled func()) (io.ReadCloser, error) {
 		at, err := s.locateAtHub(r.Revision, e.Path)
 		if err != nil {
 			return nil, err
 		}
 		d := &download{file: f, source: s, atHub: at}
-		request := func(ctx context.Context, offset int64, n int) (io.ReadCloser, error) {
-			body, err := d.requestFromHub(ctx, offset, n)
+		request := func(ctx context.Context, watch *pace.Watch, offset int64, n int) (io.ReadCloser, error) {
+			body, err := d.requestFromHub(ctx, watch, offset, n)
 			if errors.Is(err, errInStorage) {
-				return d.requestRest(ctx, offset, n)
+				return d.requestRest(ctx, watch, offset, n)
 			}
 			return body, err
 		}
-		stream := s.cfg.OpenStream(ctx, remote.File{Name: e.Path, Size: offset + n, Errors: s.errorsOf(http.MethodGet, at), Request: request}, offset)
+		untilEnd := remote.File{Name: e.Path, Size: offset + n, Errors: s.errorsOf(http.MethodGet, at), Request: request}
+		stream := s.cfg.For(readahead.Caller{Throttled: throttled}).OpenStream(ctx, untilEnd, offset)
 		begun := bufio.NewReaderSize(stream, 1)
 		if _, err := begun.Peek(1); err != nil {
 			return nil, errors.Join(err, stream.Close())

@@ -23,6 +23,7 @@ import (
 	"github.com/shoal-project/shoal/internal/testkit/faults"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 func TestMain(m *testing.M) {
@@ -226,12 +227,12 @@ func TestRead(t *testing.T) {
 		}
 	}
 	s := b.open(t)
-	if _, err := s.Open(wait.Context(t), "f", 0); err == nil {
+	if _, err := s.Open(wait.Context(t), "f", 0, readahead.Caller{}); err == nil {
 		t.Error("a file that was not listed was opened")
 	}
 	read(t, s, "f", 0)
 	for _, offset := range []int64{-1, 10_501} {
-		if _, err := s.Open(wait.Context(t), "f", offset); err == nil {
+		if _, err := s.Open(wait.Context(t), "f", offset, readahead.Caller{}); err == nil {
 			t.Errorf("opened at %d", offset)
 		}
 	}
@@ -245,7 +246,7 @@ func TestReadAhead(t *testing.T) {
 	s := b.open(t)
 	read(t, s, "f", 99_999)
 	before := b.Sent(models, "m/v1/f")
-	r, err := s.Open(wait.Context(t), "f", 0)
+	r, err := s.Open(wait.Context(t), "f", 0, readahead.Caller{})
 	if err != nil {
 		t.Fatal(err)
 	}

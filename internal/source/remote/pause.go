@@ -1,7 +1,6 @@
 package remote
 
 import (
-	"context"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -18,26 +17,27 @@ type Pause struct {
 // IsLasting reports whether the pause is more than a single failure that is over in a moment.
 func (p Pause) IsLasting() bool { return p.Tries > 2 || time.Until(p.Until) > 2*time.Second }
 
-type pauseKey struct{}
+// PauseFunc is called before each pause, from several goroutines. It may be nil.
+type PauseFunc func(Pause)
 
-// OnPause returns a context whose requests call note before each pause. The functions of outer contexts are called, too.
-func OnPause(ctx context.Context, note func(Pause)) context.Context {
-	return context.WithValue(ctx, pauseKey{}, func(p Pause) {
-		note(p)
-		notePause(ctx, p)
-	})
+// And returns a function that calls f and other.
+func (f PauseFunc) And(other PauseFunc) PauseFunc {
+	return func(p Pause) {
+		f.note(p)
+		other.note(p)
+	}
 }
 
-func notePause(ctx context.Context, p Pause) {
-	if note, ok := ctx.Value(pauseKey{}).(func(Pause)); ok {
-		note(p)
+func (f PauseFunc) note(p Pause) {
+	if f != nil {
+		f(p)
 	}
 }
 
 // LastPause keeps the latest lasting pause of some work for its status. The zero value has none.
 type LastPause struct{ last atomic.Pointer[Pause] }
 
-// Note is the argument of OnPause.
+// Note is a PauseFunc.
 func (l *LastPause) Note(p Pause) {
 	if p.IsLasting() {
 		l.last.Store(&p)

@@ -43,11 +43,28 @@ type Options struct {
 	Stall time.Duration
 	// CountRead is told of the bytes of files that arrive, by several goroutines. It may be nil.
 	CountRead func(n int)
+	// Paused is told of each pause before a request is repeated.
+	Paused PauseFunc
 	// Log may be nil.
 	Log *slog.Logger
 
-	tuner *readahead.Tuner // nil if ReadAhead is fixed
-	link  *pace.Link
+	tuner  *readahead.Tuner // nil if ReadAhead is fixed
+	link   *pace.Link
+	caller readahead.Caller // see For
+}
+
+// For returns a copy of o for the requests of one caller. It shares what o knows about the server.
+func (o *Options) For(caller readahead.Caller) *Options {
+	own := *o
+	own.caller = caller
+	return &own
+}
+
+// OnPause returns a copy of o that also tells paused of its pauses.
+func (o *Options) OnPause(paused PauseFunc) *Options {
+	own := *o
+	own.Paused = paused.And(o.Paused)
+	return &own
 }
 
 // SetDefaults replaces zero values by the defaults.
@@ -92,16 +109,20 @@ type Errors interface {
 	Explain(about string, tries int, err error) error
 }
 
-// Repeat calls f until it succeeds, fails for good, or the tries are used up. f sends requests about a file or folder,
-// and calls alive whenever bytes arrive. If f does not call alive within o.Stall, its context is cancelled, and the try
-// counts as failed with ErrStalled. The error is the result of errs.Explain, or ctx.Err().
-func (o *Options) Repeat(ctx context.Context, about string, errs Errors, f func(ctx context.Context, alive func()) error) error {
+// Try sends requests about a file or folder, and passes a long answer to watch.Answer.
+type Try func(ctx context.Context, watch *pace.Watch) error
+
+// Repeat calls try until it succeeds, fails for good, or the tries are used up. If the server sends
+// nothing for o.Stall, the context of try is cancelled, and it counts as failed with ErrStalled.
+// The error is the result of errs.Explain, or ctx.Err().
+func (o *Options) Repeat(ctx context.Context, about string, errs Errors, try Try) error {
+	f := func(ctx context.Context, watch *pace.Watch, _ func()) error { return try(ctx, watch) }
 	return o.repeatWatched(ctx, about, errs, new(pace.Transfer), f)
 }
 
-// repeatWatched is Repeat for the requests of a transfer.
+// repeatWatched is Repeat for the requests of a transfer. f calls alive whenever bytes arrive.
 func (o *Options) repeatWatched(ctx context.Context, about string, errs Errors, transfer *pace.Transfer,
-	f func(ctx context.Context, alive func()) error,
+	f func(ctx context.Context, watch *pace.Watch, alive func()) error,
 ) error {
 	return o.repeat(ctx, about, errs, func() error {
 		ctx, watch := o.watch(ctx, transfer)
@@ -113,7 +134,7 @@ func (o *Options) repeatWatched(ctx context.Context, about string, errs Errors, 
 				o.tuner.Distance.Note(time.Since(asked))
 			}
 		})
-		err := f(ctx, func() {
+		err := f(ctx, watch, func() {
 			answered()
 			watch.Wait()
 		})
@@ -124,7 +145,7 @@ func (o *Options) repeatWatched(ctx context.Context, about string, errs Errors, 
 	})
 }
 
-// watch begins a request of a transfer. The sources pass its answer to pace.Answer.
+// watch begins a request of a transfer.
 func (o *Options) watch(ctx context.Context, transfer *pace.Transfer) (context.Context, *pace.Watch) {
 	return pace.Start(ctx, cmp.Or(o.link, new(pace.Link)), transfer, o.Stall)
 }
@@ -153,8 +174,9 @@ func (o *Options) repeat(ctx context.Context, about string, errs Errors, try fun
 		if !ok || attempt.Last() {
 			return errs.Explain(about, tries, err)
 		}
-		if refusedAgain := tries > 1 && !retry.Transient(err); refusedAgain {
-			retry.Throttled(ctx)
+		refusedAgain := tries > 1 && !retry.Transient(err)
+		if refusedAgain && o.caller.Throttled != nil {
+			o.caller.Throttled()
 		}
 		attempt.SetPause(o.pause(tries-1, after))
 		seconds := func() int { return int(attempt.Pause().Seconds()) }
@@ -168,7 +190,7 @@ func (o *Options) repeat(ctx context.Context, about string, errs Errors, try fun
 		}
 		pause := Pause{Err: errs.Explain(about, tries, err), Tries: tries, Until: time.Now().Add(attempt.Pause())}
 		o.Log.Debug("a request to the source is repeated", "about", about, "try", tries, "error", pause.Err)
-		notePause(ctx, pause)
+		o.Paused.note(pause)
 	}
 	return ctx.Err()
 }
@@ -198,9 +220,7 @@ func (o *Options) pause(try int, retryAfter string) time.Duration {
 	return o.Retry.Pause(try)
 }
 
-// Watch wraps body in a reader that calls alive whenever bytes arrive. See Options.Repeat.
-func Watch(body io.Reader, alive func()) io.Reader { return &watched{body, alive} }
-
+// watched calls alive whenever bytes arrive.
 type watched struct {
 	io.Reader
 	alive func()

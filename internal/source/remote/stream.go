@@ -81,7 +81,7 @@ func (s *stream) request(wanted int) error {
 	s.transfer.Size = s.offset + n
 	ctx, watch := s.options.watch(s.ctx, &s.transfer)
 	watch.Wait()
-	body, err := s.file.Request(ctx, s.offset, int(n))
+	body, err := s.file.Request(ctx, watch, s.offset, int(n))
 	if err != nil {
 		watch.Stop()
 		return watch.Explain(err)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/testkit/wait"
+	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
 // The bucket of the tests of sources, and the access key for it. Secrets begin with "THE-", so that
@@ -73,12 +74,12 @@ func NewClient(endpoint string) Client {
 // Source is the source under test. F is model.File, which packages below internal do not import.
 type Source[F any] interface {
 	List(ctx context.Context) ([]F, error)
-	Open(ctx context.Context, path string, offset int64) (io.ReadCloser, error)
+	Open(ctx context.Context, path string, offset int64, caller readahead.Caller) (io.ReadCloser, error)
 }
 
 // Read reads a listed file from offset on.
 func Read[F any](ctx context.Context, s Source[F], path string, offset int64) (string, error) {
-	r, err := s.Open(ctx, path, offset)
+	r, err := s.Open(ctx, path, offset, readahead.Caller{})
 	if err != nil {
 		return "", err
 	}

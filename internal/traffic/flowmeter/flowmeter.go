@@ -6,7 +6,6 @@
 package flowmeter
 
 import (
-	"context"
 	"math"
 	"sync"
 	"time"
@@ -64,19 +63,6 @@ type load struct {
 	streams int     // that are in it now
 	seconds float64 // of all streams together
 	bytes   float64
-}
-
-type contextKey struct{}
-
-// With returns a context whose transfers count in m.
-func With(ctx context.Context, m *Meter) context.Context {
-	return context.WithValue(ctx, contextKey{}, m)
-}
-
-// From returns the Meter of a context, or nil.
-func From(ctx context.Context) *Meter {
-	m, _ := ctx.Value(contextKey{}).(*Meter)
-	return m
 }
 
 // Begin notes that a stream is busy with a step, until it calls End.

@@ -74,7 +74,7 @@ func (d download) run(t *testing.T, link *Link) (took time.Duration, replaced in
 	t.Helper()
 	transfer, began := new(Transfer), time.Now()
 	for at := int64(0); ; replaced++ {
-		ctx, _ := Start(t.Context(), link, transfer, silence)
+		ctx, watch := Start(t.Context(), link, transfer, silence)
 		resp := &http.Response{Header: http.Header{"Content-Range": {"bytes"}}}
 		if d.noRanges {
 			at, resp.Header = 0, nil
@@ -83,7 +83,7 @@ func (d download) run(t *testing.T, link *Link) (took time.Duration, replaced in
 		if resp.ContentLength = d.size - at; d.noLength {
 			resp.ContentLength = -1
 		}
-		body := Answer(ctx, resp, nil)
+		body := watch.Answer(resp, nil)
 		var err error
 		for n := 0; at < d.size && err == nil; at += int64(n) {
 			n, err = body.Read(buffer)
@@ -197,14 +197,14 @@ func TestReplacementIsANewConnection(t *testing.T) {
 				transport.Protocols.SetUnencryptedHTTP2(tc.http2)
 				transport.Protocols.SetHTTP1(!tc.http2)
 				get := func(path string) (string, io.ReadCloser) {
-					ctx, _ := Start(t.Context(), new(Link), new(Transfer), silence)
+					ctx, watch := Start(t.Context(), new(Link), new(Transfer), silence)
 					req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://server"+path, nil)
 					resp, err := transport.RoundTrip(req)
 					if err != nil {
 						t.Fatal(err)
 					}
 					t.Cleanup(func() { resp.Body.Close() })
-					return resp.Header.Get("Number"), Answer(ctx, resp, transport)
+					return resp.Header.Get("Number"), watch.Answer(resp, transport)
 				}
 				_, bad := get("/bad")
 				_, idle := get("/")
@@ -233,13 +233,13 @@ func TestLongChunkIsNoSilence(t *testing.T) {
 				conn.Write(make([]byte, kib))
 			}
 		}))
-		ctx, _ := Start(t.Context(), new(Link), nil, silence)
+		ctx, watch := Start(t.Context(), new(Link), nil, silence)
 		req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://server", nil)
 		resp, err := network.Transport().RoundTrip(req)
 		if err != nil {
 			t.Fatal(err)
 		}
-		body := Answer(ctx, resp, nil)
+		body := watch.Answer(resp, nil)
 		defer body.Close()
 		if n, err := io.ReadFull(body, make([]byte, 100*kib)); err != nil {
 			t.Errorf("%d bytes: %v", n, err)
@@ -249,9 +249,9 @@ func TestLongChunkIsNoSilence(t *testing.T) {
 
 // BenchmarkRead measures what the rule adds to each read.
 func BenchmarkRead(b *testing.B) {
-	ctx, _ := Start(b.Context(), new(Link), new(Transfer), silence)
+	_, watch := Start(b.Context(), new(Link), new(Transfer), silence)
 	one := bytes.NewReader(nil)
-	body := Answer(ctx, &http.Response{Body: io.NopCloser(one), ContentLength: -1}, nil)
+	body := watch.Answer(&http.Response{Body: io.NopCloser(one), ContentLength: -1}, nil)
 	defer body.Close()
 	for b.Loop() {
 		one.Reset(buffer[:1])

@@ -37,24 +37,9 @@ type Watch struct {
 	multiplexed bool // conn carries other requests, too
 }
 
-type (
-	watchKey    struct{}
-	transferKey struct{}
-)
-
-// WithTransfer returns a context whose requests belong to a transfer. It promises that the caller handles ErrSlow.
-func WithTransfer(ctx context.Context, t *Transfer) context.Context {
-	return context.WithValue(ctx, transferKey{}, t)
-}
-
-// TransferOf returns the transfer of WithTransfer, or nil.
-func TransferOf(ctx context.Context) *Transfer {
-	t, _ := ctx.Value(transferKey{}).(*Transfer)
-	return t
-}
-
 // Start returns the context for a request, and the Watch that cancels it. silence is how long the other side may move no
-// byte. If transfer is nil, nothing else ends the request. The caller has to call Stop.
+// byte. If transfer is nil, nothing else ends the request. Otherwise the caller handles ErrSlow.
+// The caller has to call Stop.
 func Start(ctx context.Context, link *Link, transfer *Transfer, silence time.Duration) (context.Context, *Watch) {
 	w := &Watch{link: link, transfer: transfer, silence: silence, began: time.Now()}
 	ctx, w.cancel = context.WithCancelCause(ctx)
@@ -63,7 +48,7 @@ func Start(ctx context.Context, link *Link, transfer *Transfer, silence time.Dur
 		defer w.mu.Unlock()
 		w.conn, w.multiplexed = got.Conn, false
 	}})
-	return context.WithValue(ctx, watchKey{}, w), w
+	return ctx, w
 }
 
 // Wait starts the clock, or starts it again. The bodies of Answer and Upload call it themselves. It is exported for the
@@ -176,13 +161,9 @@ func (w *Watch) Stop() {
 	w.stopped = true
 }
 
-// Answer returns the body of an answer, and watches it if the request's context comes from Start. pool has the
-// request's connection. Closing the body stops the Watch.
-func Answer(ctx context.Context, resp *http.Response, pool Pool) io.ReadCloser {
-	w, ok := ctx.Value(watchKey{}).(*Watch)
-	if !ok {
-		return resp.Body
-	}
+// Answer returns the watched body of the request's answer. pool has the request's connection.
+// Closing the body stops the Watch.
+func (w *Watch) Answer(resp *http.Response, pool Pool) io.ReadCloser {
 	w.Pause()
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -44,9 +44,10 @@ func TestFilesShareTheMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := File{Size: 1000, RangeBytes: 10, Fetch: func(context.Context, int64, []byte, func(int)) error { return nil }}
 		shared := &Memory{Bytes: 80}
+		f.Caller.Memory = shared
 		var files []io.Reader
 		for range 8 {
-			r := Open(WithMemory(t.Context(), shared), NewTuner(Limits{Least: 4, Most: 8, Total: 8}), f, 0)
+			r := Open(t.Context(), NewTuner(Limits{Least: 4, Most: 8, Total: 8}), f, 0)
 			defer r.Close()
 			files = append(files, r)
 		}

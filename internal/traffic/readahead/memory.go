@@ -2,13 +2,12 @@ package readahead
 
 import (
 	"cmp"
-	"context"
 	"sync"
 	"sync/atomic"
 )
 
 // Memory holds the ranges of open files, which get equal shares of it. Beyond that, each may always
-// have one range. Without WithMemory, the files of a Tuner have their own.
+// have one range. Without Caller.Memory, the files of a Tuner have their own.
 type Memory struct {
 	Bytes int
 
@@ -17,15 +16,9 @@ type Memory struct {
 	spare sync.Pool    // of *[]byte
 }
 
-type memoryKey struct{}
-
-// WithMemory returns a context for Open whose files share m, also with those of other Tuners.
-func WithMemory(ctx context.Context, m *Memory) context.Context {
-	return context.WithValue(ctx, memoryKey{}, m)
-}
-
-func (t *Tuner) memoryFor(ctx context.Context) *Memory {
-	if shared, ok := ctx.Value(memoryKey{}).(*Memory); ok && !t.limits.isFixed() {
+// memoryFor returns the Memory of a file. shared may be nil.
+func (t *Tuner) memoryFor(shared *Memory) *Memory {
+	if shared != nil && !t.limits.isFixed() {
 		return shared
 	}
 	return &t.memory

@@ -6,8 +6,6 @@ import (
 	"io"
 	"sync"
 	"time"
-
-	"github.com/shoal-project/shoal/internal/retry"
 )
 
 // File is something that a server sends in ranges.
@@ -20,21 +18,17 @@ type File struct {
 	// Fetch fills buf with the bytes from offset on. It calls arrived whenever the next n have arrived, and must not
 	// change them afterwards. It is called from several goroutines.
 	Fetch func(ctx context.Context, offset int64, buf []byte, arrived func(n int)) error
-}
-
-type arrivalsKey struct{}
-
-// WithArrivals returns a context for Open that reports bytes as they arrive. A reader gets them only in order.
-func WithArrivals(ctx context.Context, arrived func(n int)) context.Context {
-	return context.WithValue(ctx, arrivalsKey{}, arrived)
+	// Caller gives the memory, and is told of arrivals. Only Fetch sees refusals, so it has to
+	// tell the Tuner and the Caller of them.
+	Caller Caller
 }
 
 // Open returns the bytes of a file from offset on, in order. It keeps as many requests running as the tuner says. ctx and
 // Close end the requests that are under way.
 func Open(ctx context.Context, tuner *Tuner, f File, offset int64) io.ReadCloser {
-	ctx, cancel := context.WithCancel(retry.OnThrottle(ctx, func() { tuner.Throttle(time.Now()) }))
+	ctx, cancel := context.WithCancel(ctx)
 	tuner.CountBlobs(1)
-	r := &readAhead{tuner: tuner, memory: tuner.memoryFor(ctx), file: f, ctx: ctx, next: offset}
+	r := &readAhead{tuner: tuner, memory: tuner.memoryFor(f.Caller.Memory), file: f, ctx: ctx, next: offset}
 	r.leaveTuner = sync.OnceFunc(func() { tuner.CountBlobs(-1) })
 	r.memory.files.Add(1)
 	r.readable.L = &r.mu
@@ -119,9 +113,8 @@ func (r *readAhead) wantsRange() bool {
 func (r *readAhead) fetchRange(offset int64, part *fileRange) {
 	asked, answered := time.Now(), false
 	r.tuner.CountRunning(1, asked)
-	arrived, _ := r.ctx.Value(arrivalsKey{}).(func(n int))
 	err := r.file.Fetch(r.ctx, offset, part.buf, func(n int) {
-		if arrived != nil {
+		if arrived := r.file.Caller.Arrived; arrived != nil {
 			arrived(n)
 		}
 		if !answered {

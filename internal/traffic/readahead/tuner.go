@@ -128,6 +128,9 @@ func (t *Tuner) Throttle(now time.Time) {
 	t.setCount(max(streams-1, 1))
 }
 
+// ThrottleNow is Throttle for Caller.OnThrottle.
+func (t *Tuner) ThrottleNow() { t.Throttle(time.Now()) }
+
 // IsThrottled reports whether Throttle was called in the last minutes.
 func (t *Tuner) IsThrottled() bool {
 	t.mu.Lock()

@@ -9,8 +9,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/shoal-project/shoal/internal/oci/registry"
-	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/traffic/flowmeter"
 	"github.com/shoal-project/shoal/mirror/upstreams"
 )
@@ -50,8 +48,8 @@ type destination interface {
 	// startRange returns the next range, of about length bytes, or nil if another stream has taken it. inOrder is true if
 	// upstream cannot send ranges.
 	startRange(inOrder bool, length int64) *span
-	// write takes the next bytes of a range. It tells the flowmeter.Meter of ctx how long the disk takes.
-	write(ctx context.Context, s *span, data []byte) error
+	// write takes the next bytes of a range. It tells meter how long the disk takes.
+	write(ctx context.Context, s *span, data []byte, meter *flowmeter.Meter) error
 	endRange(s *span)
 	// isAhead reports whether long ranges would delay no reader.
 	isAhead() bool
@@ -95,8 +93,7 @@ func (c *Cache) fetchBlob(ctx context.Context, f *fill, to destination, info ups
 		meter: &c.metersOf(f.repo, f.key).in, size: info.Size,
 	}
 	up.Streams.Distance.Note(up.distance())
-	ctx = retry.OnThrottle(ctx, func() { up.Streams.Throttle(time.Now()) })
-	b.group, ctx = errgroup.WithContext(registry.ReuseAddresses(ctx))
+	b.group, ctx = errgroup.WithContext(ctx)
 	b.group.Go(func() error { return b.fetchNextRange(ctx) })
 	return b.group.Wait()
 }
@@ -181,7 +178,6 @@ func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Read
 		read = collect
 	}
 	meter := b.meter
-	writeCtx := flowmeter.With(ctx, meter)
 	for at := r.start; at < r.end; {
 		meter.Begin(flowmeter.Reading)
 		n, err := read(body, buf[:min(r.end-at, size-at%size)])
@@ -195,7 +191,7 @@ func (b *blobFetch) copyRange(ctx context.Context, r *fetchedRange, body io.Read
 			b.addStreams(ctx)
 		}
 		if n > 0 {
-			if err := b.to.write(writeCtx, r.span, buf[:n]); err != nil {
+			if err := b.to.write(ctx, r.span, buf[:n], meter); err != nil {
 				return err
 			}
 			meter.CountBytes(flowmeter.Writing, n)

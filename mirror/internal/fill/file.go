@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
 
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/store"
 	"github.com/shoal-project/shoal/internal/traffic/readahead"
 	"github.com/shoal-project/shoal/mirror/upstreams"
@@ -25,7 +26,8 @@ type File struct {
 	// Link limits the ranges of all files that come from the same server.
 	Link upstreams.Link
 	// OpenRange returns n bytes, when the first one has arrived. The error may be that of ctx.
-	OpenRange func(ctx context.Context, off, n int64) (io.ReadCloser, error)
+	// It calls throttled, which may be nil, whenever the server refuses a request as one too many.
+	OpenRange func(ctx context.Context, off, n int64, throttled func()) (io.ReadCloser, error)
 	// NoteDamage is called if readers may have got wrong bytes, before they get the error.
 	NoteDamage func()
 }
@@ -72,7 +74,8 @@ func (c *Cache) StoresFile(file *File) bool { return c.stores(file.key()) }
 // IsStored reports whether the blob is on the disk, or is being written there. Otherwise it passes through.
 func (b *Blob) IsStored() bool { return b.fill.window == nil }
 
-// origin sends the bytes of one blob: a registry, or what a File names.
+// origin sends the bytes of one fetch of a blob: a registry, or what a File names. It tells
+// Link.Streams of refusals.
 type origin struct {
 	upstreams.Link
 	openRange func(ctx context.Context, off, n int64) (io.ReadCloser, error)
@@ -94,8 +97,11 @@ func (c *Cache) originOf(repo upstreams.Repository, file *File, d digest.Digest,
 		return origin{}, err
 	}
 	desc := ocispec.Descriptor{MediaType: "application/octet-stream", Digest: d, Size: size}
+	options := registry.ReadOptions{
+		Addresses: new(registry.SignedAddresses), Throttled: up.Streams.ThrottleNow,
+	}
 	return origin{Link: up.Link, distance: client.Distance, openRange: func(ctx context.Context, off, n int64) (io.ReadCloser, error) {
-		body, err := client.OpenRange(ctx, desc, off, n)
+		body, err := client.OpenRangeWith(ctx, desc, off, n, options)
 		return body, up.Explain(repo, err)
 	}}, nil
 }
@@ -104,7 +110,7 @@ func (f *File) origin() origin {
 	distance := new(readahead.Distance)
 	return origin{Link: f.Link, distance: distance.Time, openRange: func(ctx context.Context, off, n int64) (io.ReadCloser, error) {
 		asked := time.Now()
-		body, err := f.OpenRange(ctx, off, n)
+		body, err := f.OpenRange(ctx, off, n, f.Link.Streams.ThrottleNow)
 		if err == nil {
 			distance.Note(time.Since(asked))
 		}

@@ -441,8 +441,7 @@ func (f *fill) startRange(inOrder bool, length int64) *span {
 }
 
 // write implements destination. It wakes the readers of the bytes, and marks complete pieces in the store.
-func (f *fill) write(ctx context.Context, s *span, data []byte) error {
-	meter := flowmeter.From(ctx)
+func (f *fill) write(_ context.Context, s *span, data []byte, meter *flowmeter.Meter) error {
 	meter.Begin(flowmeter.Writing)
 	defer meter.End(flowmeter.Writing)
 	if _, err := f.blob.WriteAt(data, s.at); err != nil {

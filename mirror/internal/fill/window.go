@@ -135,8 +135,7 @@ func (w *window) startRange(_ bool, length int64) *span {
 }
 
 // write implements destination.
-func (w *window) write(ctx context.Context, s *span, data []byte) error {
-	meter := flowmeter.From(ctx)
+func (w *window) write(ctx context.Context, s *span, data []byte, meter *flowmeter.Meter) error {
 	for len(data) > 0 {
 		room, err := w.awaitRoom(ctx, s)
 		if err != nil {

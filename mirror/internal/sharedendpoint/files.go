@@ -141,11 +141,11 @@ func (e *Endpoint) preferImage(d *download, file *fill.File) bool {
 		return false
 	}
 	file.Link, file.Info.Ranges = e.imageLink, true
-	file.OpenRange = func(ctx context.Context, off, n int64) (io.ReadCloser, error) {
-		if body, err := fromImage(ctx, off, n); err == nil {
+	file.OpenRange = func(ctx context.Context, off, n int64, throttled func()) (io.ReadCloser, error) {
+		if body, err := fromImage(ctx, off, n, throttled); err == nil {
 			return body, nil
 		}
-		return fromSource(ctx, off, n)
+		return fromSource(ctx, off, n, throttled)
 	}
 	return true
 }
@@ -174,7 +174,7 @@ func (e *Endpoint) storeSmall(ctx context.Context, d *download) (digest.Digest, 
 		return "", err
 	}
 	defer e.smallFiles.Release(d.entry.Size)
-	body, err := e.fileOf(d, "").OpenRange(ctx, 0, d.entry.Size)
+	body, err := e.fileOf(d, "").OpenRange(ctx, 0, d.entry.Size, nil)
 	if err != nil {
 		return "", err
 	}
@@ -190,7 +190,7 @@ func (e *Endpoint) storeSmall(ctx context.Context, d *download) (digest.Digest, 
 	}
 	file := e.fileOf(d, sum)
 	file.Info.Ranges, file.Link = false, e.imageLink // so that the time says nothing about a server
-	file.OpenRange = func(_ context.Context, off, n int64) (io.ReadCloser, error) {
+	file.OpenRange = func(_ context.Context, off, n int64, _ func()) (io.ReadCloser, error) {
 		return io.NopCloser(bytes.NewReader(content.Bytes()[off:][:n])), nil
 	}
 	blob, err := e.cfg.Blobs.OpenFile(ctx, file)

@@ -136,7 +136,7 @@ type direct struct {
 func openDirectly(d *download, open modelhub.OpenRange, off, n int64) (body, error) {
 	ctx, cancel := context.WithCancel(d.Context())
 	defer time.AfterFunc(time.Until(d.firstByteDeadline()), cancel).Stop()
-	content, err := open(ctx, off, n)
+	content, err := open(ctx, off, n, nil)
 	if err != nil {
 		cancel()
 		return nil, err

@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/cloud"
 	"github.com/shoal-project/shoal/internal/memorylimit"
 	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/mirror"
 	"github.com/shoal-project/shoal/mirror/upstreams"
 	"github.com/shoal-project/shoal/peer/memory"
@@ -200,7 +201,7 @@ func (f *mirrorFlags) mirrorConfig(registries *upstreams.Opener) (cfg mirror.Con
 		return cfg, errors.New("--built-in-registry needs --certs and --tracker: without them, everybody could read its images")
 	}
 	cfg.Upstreams = append(cfg.Upstreams, mirror.Upstream{
-		Name: builtin.Host, Registry: address, Direct: true, Credential: auth.StaticCredential("", auth.EmptyCredential),
+		Name: builtin.Host, Registry: address, Direct: true, Credential: registry.ByHost(auth.StaticCredential("", auth.EmptyCredential)),
 		TLS: certs.AnonymousClient(f.Bundle().Trusted, certs.Registry), OwnTLS: f.ClientTLS(certs.Registry),
 	})
 	return cfg, f.addDrafts(&cfg)

@@ -65,9 +65,12 @@ func (f *registryFlags) open(ctx context.Context, reference string, t *transferD
 		cfg.Retrying = t.retrying
 	}
 	if !cfg.PlainHTTP { // the login of a cloud role is sent only by HTTPS
-		if cfg.Credential, err = cloud.UserLogins(); err != nil {
+		logins, err := cloud.UserLogins()
+		if err != nil {
 			return nil, err
 		}
+		parsed, _ := orasregistry.ParseReference(reference) // Open reports the error
+		cfg.Credential = logins.For(parsed.Repository)
 	}
 	return registry.Open(reference, cfg)
 }
