@@ -52,7 +52,8 @@ func TestStuckTransferIsReported(t *testing.T) {
 				n.ahead.Add(int64(stuck.After))
 				m, problems := n.model("v1"), n.Status().Problems
 				if m.Stuck != reason || !strings.HasSuffix(m.Error, stuck.Remedy(reason)) || len(problems) != 1 ||
-					problems[0] != (wire.Problem{Reason: reason, Model: "v1", Pods: v.Pod, Message: "the Pod ns/server waits for v1: " + m.Error}) {
+					problems[0] != (wire.Problem{Reason: reason, Model: "v1", Pods: v.Pod, Needs: stuck.Needs(reason),
+						Message: "the Pod ns/server waits for v1: " + m.Error}) {
 					return fmt.Errorf("the report has %+v and %+v", m, problems)
 				}
 				return nil

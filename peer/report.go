@@ -198,6 +198,7 @@ const slowestDisk = 10 << 20
 type stall struct {
 	watch stuck.Watch
 	last  wire.ModelProgress
+	cause stuck.Cause // of last
 }
 
 // markIfStuck sets m.Stuck and m.Error if the task makes no progress. err is its current error. awaitsNetwork is false
@@ -228,8 +229,8 @@ func (t *task) markIfStuck(m *wire.ModelProgress, err error, awaitsNetwork bool)
 	if t.claim.LacksRoom() || m.Digest != s.last.Digest || errors.Is(err, nodereport.ErrDamaged) && m.Bytes < s.last.Bytes {
 		s.watch.Forget()
 	}
-	if cause := s.watch.Observe(sample, p.now()); cause.Reason != "" {
-		m.Stuck, m.Error = cause.Reason, cause.Message
+	if s.cause = s.watch.Observe(sample, p.now()); s.cause.Reason != "" {
+		m.Stuck, m.Error = s.cause.Reason, s.cause.Message
 	}
 	s.last = *m
 }

@@ -223,9 +223,11 @@ func (t *task) lastingFailure() error {
 	if err := t.failure(); err != nil && !registry.Unavailable(err) {
 		return nodereport.WithReason(err)
 	}
-	if m, _ := t.progress(); m.Stuck != "" {
-		what, _, _ := strings.Cut(m.Error, ". To do: ")
-		return errors.New(what)
+	m, _ := t.progress()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if cause := t.stall.cause; m.Stuck != "" && cause.Reason != "" {
+		return errors.New(cause.What) // the volume's report has its own remedy
 	}
 	return nil
 }

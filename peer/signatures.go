@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/oci/signature"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/nodereport"
@@ -85,8 +86,9 @@ func (t *task) noteSignature(img *image.Image, err error) error {
 	}
 	ref, _ := orasregistry.ParseReference(t.model.Reference) // Registries.Open has parsed it
 	ref.Reference = img.Digest().String()
-	return fmt.Errorf("the model waits for its signature: %w. If you trust it, sign it: %s",
-		err, t.model.rule.SignCommand(ref.String(), t.model.replica))
+	return problem.Needing(problem.Models, fmt.Errorf(
+		"the model waits for its signature: %w. If you trust it, sign it: %s",
+		err, t.model.rule.SignCommand(ref.String(), t.model.replica)))
 }
 
 // isRefused reports whether an enforced rule keeps the task from its image.

@@ -17,6 +17,8 @@ import (
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/text/problem"
+	"github.com/shoal-project/shoal/internal/text/stuck"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/image"
 	"github.com/shoal-project/shoal/peer/internal/nodereport"
@@ -164,12 +166,15 @@ func (p *Peer) lookUpImage(ctx context.Context, v csi.Volume) (string, error) {
 		case err == nil:
 			return m.Reference, nil
 		case client.IsNoModel(err):
-			return "", fmt.Errorf("this cluster has no model %s: see which there are with kubectl get modelreplicas, or apply a ModelDistribution for it", v.Model)
+			return "", problem.New("this cluster has no model %s", v.Model).Advise(
+				problem.ClusterObjects|problem.Models,
+				"see which there are with kubectl get modelreplicas, or apply a ModelDistribution for it")
 		}
 		p.log.Warn("cannot ask the tracker for the image of a model", "model", v.Model, "error", err)
 	}
 	if v.Image == "" {
-		return "", fmt.Errorf("the image of the model %s is not known: its PersistentVolume has no volumeAttributes.image, and the region's tracker does not answer", v.Model)
+		return "", &problem.Problem{Reason: stuck.MountFailed, Err: fmt.Errorf("the image of the model %s is not known: "+
+			"its PersistentVolume has no volumeAttributes.image, and the region's tracker does not answer", v.Model)}
 	}
 	return v.Image, nil
 }
@@ -315,7 +320,7 @@ func (t *task) progressForPods() csi.Progress {
 	now, trouble := t.progress()
 	out := csi.Progress{Bytes: now.Bytes, Total: now.Total}
 	if trouble != nil {
-		out.Trouble = errors.New(nodereport.ReasonForUser(trouble))
+		out.Trouble = nodereport.WithReason(trouble)
 	}
 	return out
 }

@@ -82,6 +82,9 @@ type ModelDistributionStatus struct {
 	// +optional
 	// +listType=atomic
 	Warnings []string `json:"warnings,omitempty"`
+	// Who can correct what keeps the model from being Ready. shoal explain and the Events of Pods show it.
+	// +optional
+	Problem *ProblemStatus `json:"problem,omitempty"`
 	// The size of the image in bytes: all blobs that a registry stores for it.
 	// +optional
 	Bytes int64 `json:"bytes,omitempty"`

@@ -41,7 +41,8 @@ type Error struct {
 	Reason  Reason
 	Message string // names the cluster, the problem, and what to do
 
-	cause error
+	cause   error
+	unnamed string // Message without the cluster's name, or ""
 }
 
 func (e *Error) Error() string { return e.Message }
@@ -57,7 +58,16 @@ func ReasonOf(err error) Reason {
 }
 
 func newError(cluster string, reason Reason, format string, args ...any) *Error {
-	return &Error{Cluster: cluster, Reason: reason, Message: "cluster " + cluster + ": " + fmt.Sprintf(format, args...)}
+	text := fmt.Sprintf(format, args...)
+	return &Error{Cluster: cluster, Reason: reason, Message: "cluster " + cluster + ": " + text, unnamed: text}
+}
+
+// WithoutName returns the text of an error for a reader that shows the cluster's name itself.
+func WithoutName(err error) string {
+	if e, ok := errors.AsType[*Error](err); ok && e.unnamed != "" {
+		return e.unnamed
+	}
+	return err.Error()
 }
 
 // connectionError returns the Error for a request that the API server has not answered.

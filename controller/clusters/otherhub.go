@@ -28,7 +28,8 @@ func newTakeover(cfg Config) takeover {
 	}}
 }
 
-// advice says what to do about an object of the hub owner. conditions.Truncate keeps its last sentence.
+// advice says what to do about an object of the hub owner. The command comes last, where
+// conditions.Truncate keeps it.
 func (t takeover) advice(owner string) string {
 	return "delete it there, or give the ModelDistribution another name or namespace. " +
 		"If that hub is gone, run " + t.command(owner)

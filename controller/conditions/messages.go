@@ -2,7 +2,6 @@ package conditions
 
 import (
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
@@ -24,30 +23,23 @@ func Fit(condition, message string) string {
 // Shorten truncates a message to MaxMessageBytes.
 func Shorten(message string) string { return Truncate(message, MaxMessageBytes) }
 
-// signCommand matches the command of signature.Rule.SignCommand for a ModelDistribution.
-var signCommand = regexp.MustCompile(`shoal sign [a-z0-9.-]+ -n [a-z0-9-]+( -- --key cosign\.key)?`)
+// keptEnd is how many bytes of its end a message keeps at least. The longest command, which takes
+// over from a lost hub, has about 140.
+const keptEnd = 176
 
-// SignCommand returns the first command in a message that signs a model, or "".
-func SignCommand(message string) string { return signCommand.FindString(message) }
-
-// takeoverAdvice matches the sentence of package clusters about the objects of a lost hub.
-const takeoverAdvice = `If that hub is gone, run [\w ./=-]+[ .](hub\.id|shoal\.dev/hub)=[\w.-]*\w`
-
-// keptCommand matches what Truncate does not cut.
-var keptCommand = regexp.MustCompile(signCommand.String() + "|" + takeoverAdvice)
-
-// Truncate returns text if it has at most limit bytes, and otherwise its beginning with "…" at the end. It never splits a
-// character. A command to sign, or to take over from a lost hub, that would be cut
-// follows the "…", because users copy it.
+// Truncate returns text if it has at most limit bytes. Otherwise it puts "…" in place of the middle,
+// because the cause comes first, and the remedy with its command last. If limit has no room for a
+// command, the end goes instead. It never splits a character.
 func Truncate(text string, limit int) string {
-	more := "…"
 	if len(text) <= limit {
 		return text
 	}
-	if at := keptCommand.FindStringIndex(text); at != nil && at[1] > limit-len(more) && at[1]-at[0] < limit-len(more) {
-		more += " " + text[at[0]:at[1]]
+	end := "…"
+	if limit > keptEnd+len(end) {
+		tail := text[len(text)-max(keptEnd, limit/3):]
+		end += strings.ToValidUTF8(tail[max(0, strings.IndexByte(tail, ' ')):], "")
 	}
-	return strings.ToValidUTF8(text[:limit-len(more)], "") + more
+	return strings.ToValidUTF8(text[:limit-len(end)], "") + end
 }
 
 // maxListed is the number of items that FirstOf lists.

@@ -5,7 +5,12 @@ package diagnosis
 import (
 	"fmt"
 
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/internal/text/table"
 )
 
@@ -15,6 +20,8 @@ type Finding struct {
 	Summary  string     `json:"says"`            // one or two sentences
 	Advice   string     `json:"do,omitempty"`    // what to do, if the messages in Summary do not say it
 	Evidence []Evidence `json:"chain,omitempty"` // where the reason was found, from the condition down to the node
+	// Needs are the rights for the remedies in Summary and Advice.
+	Needs problem.Needs `json:"-"`
 }
 
 // State says whether a person has to do something.
@@ -49,13 +56,31 @@ func Find(d *v1alpha1.ModelDistribution) Finding {
 		findListing, findPacking, findSyncing, findDistributing, findPreloading,
 	} {
 		if f := check(d); f != nil {
+			f.Needs |= needsOf(d, f)
 			return *f
 		}
 	}
 	return Finding{
 		State: StateWaiting, Summary: fmt.Sprintf("Its phase is %s, but its status does not say what is missing.", PhaseOf(d)),
-		Advice: "Read the controller's log.", Evidence: openSteps(d),
+		Advice: "Read the controller's log.", Evidence: openSteps(d), Needs: problem.OwnPods,
 	}
+}
+
+// needsOf returns the rights for the remedies in the messages that f quotes.
+func needsOf(d *v1alpha1.ModelDistribution, f *Finding) (needs problem.Needs) {
+	if f.State != StateHeld && f.State != StateWaiting {
+		return 0
+	}
+	_, needs = conditions.ProblemOf(d)
+	for _, e := range f.Evidence {
+		c := meta.FindStatusCondition(d.Status.Conditions, e.Name)
+		if e.Kind == "node" {
+			needs |= conditions.Needs(e.State)
+		} else if e.Kind == "condition" && c != nil && c.Status != metav1.ConditionTrue {
+			needs |= conditions.Needs(c.Reason)
+		}
+	}
+	return needs
 }
 
 // String returns the finding in one line, without its evidence.

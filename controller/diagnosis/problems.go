@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/internal/text/table"
 )
 
@@ -24,6 +25,7 @@ func findDeletion(d *v1alpha1.ModelDistribution) *Finding {
 		if d.Spec.DeletionPolicy == v1alpha1.DeletionDelete && r.State == v1alpha1.RegistryFailed {
 			f.Summary = "It is being deleted, but the image " + r.Reference + " could not be deleted: " + Sentence(r.Message)
 			f.Advice = "Correct the cause, or set spec.deletionPolicy to Retain to keep the images. Shoal gives up after ten minutes."
+			f.Needs = problem.Models
 			f.Evidence = append(f.Evidence, registryEvidence(r))
 			return f
 		}
@@ -46,6 +48,7 @@ func findDeletion(d *v1alpha1.ModelDistribution) *Finding {
 	if len(d.Finalizers) > 0 {
 		f.Summary += " Remaining finalizers: " + strings.Join(d.Finalizers, ", ") + "."
 		f.Advice = "If this does not change, check whether the controller runs."
+		f.Needs = problem.OwnPods
 	}
 	return f
 }
@@ -57,7 +60,7 @@ func findPause(d *v1alpha1.ModelDistribution) *Finding {
 	return &Finding{
 		State: StatePaused, Summary: "spec.paused is true: nothing new starts, and what is available stays available.",
 		Advice:   fmt.Sprintf(`kubectl patch mdist %s -n %s --type merge -p '{"spec":{"paused":false}}'`, d.Name, d.Namespace),
-		Evidence: openSteps(d),
+		Evidence: openSteps(d), Needs: problem.Models,
 	}
 }
 
@@ -74,10 +77,13 @@ func findStaleStatus(d *v1alpha1.ModelDistribution) *Finding {
 	const advice = "If this does not change, check whether the controller runs, and whether it watches this namespace."
 	switch observed := d.Status.ObservedGeneration; {
 	case observed == 0:
-		return &Finding{State: StateWaiting, Summary: "No controller has processed it yet.", Advice: advice}
+		return &Finding{
+			State: StateWaiting, Summary: "No controller has processed it yet.",
+			Advice: advice, Needs: problem.OwnPods,
+		}
 	case observed < d.Generation:
 		return &Finding{
-			State: StateWaiting, Advice: advice, Evidence: openSteps(d),
+			State: StateWaiting, Advice: advice, Evidence: openSteps(d), Needs: problem.OwnPods,
 			Summary: fmt.Sprintf("The controller has not processed the last change yet: the status is from generation %d of the spec, the spec is at generation %d.", observed, d.Generation),
 		}
 	}
@@ -120,11 +126,26 @@ func FindReady(d *v1alpha1.ModelDistribution) *Finding {
 		}
 	}
 	f.Summary += lackOfNodes(d)
+	f.Needs = needsWhileReady(d)
 	if failed := findFailedNodes(d); failed != nil { // Pods on other nodes can use the model
 		f.State = StateHeld
 		f.Summary, f.Advice, f.Evidence = f.Summary+" "+failed.Summary, failed.Advice, append(f.Evidence, failed.Evidence...)
+		f.Needs |= failed.Needs
 	}
 	return f
+}
+
+// needsWhileReady returns the rights for what FindReady says about a model that works.
+func needsWhileReady(d *v1alpha1.ModelDistribution) (needs problem.Needs) {
+	if noPreference(d) != "" {
+		needs = problem.Helm
+	}
+	for _, c := range d.Status.Conditions {
+		if c.Status == metav1.ConditionFalse {
+			needs |= conditions.Needs(c.Reason)
+		}
+	}
+	return needs
 }
 
 // lackOfNodes returns a sentence if a preload waits for more nodes, or "".
@@ -147,7 +168,7 @@ func NotDurable(d *v1alpha1.ModelDistribution) string {
 func SignatureWarning(d *v1alpha1.ModelDistribution) string {
 	c := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionSigned)
 	if c != nil && c.Reason == conditions.ReasonNotEnforced {
-		return " It lacks a signature: " + Sentence(c.Message)
+		return " It lacks a signature: " + sentenceFor(c.Reason, c.Message)
 	}
 	return ""
 }
@@ -156,11 +177,14 @@ func SignatureWarning(d *v1alpha1.ModelDistribution) string {
 func findUnsigned(d *v1alpha1.ModelDistribution) *Finding {
 	c := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionSigned)
 	ready := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionReady)
-	if c == nil || ready == nil || c.Reason != conditions.ReasonNotSigned && c.Message != ready.Message {
+	if c == nil || ready == nil || c.Status == metav1.ConditionTrue {
+		return nil
+	}
+	if holdsReady := ready.Reason == c.Reason; !holdsReady && c.Reason != conditions.ReasonNotSigned {
 		return nil
 	}
 	f := &Finding{
-		State: StateWaiting, Summary: "It waits for its signature: " + Sentence(c.Message),
+		State: StateWaiting, Summary: "It waits for its signature: " + sentenceFor(c.Reason, c.Message),
 		Evidence: []Evidence{{Kind: "condition", Name: c.Type, State: string(c.Status) + " " + c.Reason}},
 	}
 	if conditions.NeedsAction(c.Reason) {
@@ -263,7 +287,8 @@ func findFailedCluster(d *v1alpha1.ModelDistribution) *Finding {
 	if len(f.Evidence) == 0 {
 		return nil
 	}
-	f.Summary = "Cluster " + f.Evidence[0].Name + " is not ready: " + Sentence(f.Evidence[0].Message) +
+	reason, _ := conditions.ProblemOf(d)
+	f.Summary = "Cluster " + f.Evidence[0].Name + " is not ready: " + sentenceFor(reason, f.Evidence[0].Message) +
 		others(len(f.Evidence)-1, "cluster", "is not ready either", "are not ready either") +
 		others(len(d.Status.Clusters)-len(f.Evidence), "cluster", "is not affected", "are not affected")
 	f.Evidence = append(untrue(d, v1alpha1.ConditionDistributed), f.Evidence...)
@@ -302,12 +327,13 @@ func findFailedNodes(d *v1alpha1.ModelDistribution) *Finding {
 	if first.Node != "" {
 		f.Summary += ": " + first.Node + " has " + first.Reason + Prefixed(": ", first.Message)
 	}
-	f.Summary = Sentence(f.Summary)
+	f.Summary = sentenceFor(first.Reason, f.Summary)
 	if first.Node != "" {
 		f.Summary += others(failed-1, "node", "fails too", "fail too")
 	}
 	if first.Message == "" {
 		f.Advice = "For details, run shoal status with --nodes, and read the peer's log on the node. To exclude nodes, use targets.clusters.preloadConfig.nodeSelector."
+		f.Needs = problem.OwnPods | problem.Models
 	}
 	f.Evidence = append(untrue(d, v1alpha1.ConditionPreloaded), f.Evidence...)
 	return f
@@ -321,6 +347,8 @@ func findOtherFailure(d *v1alpha1.ModelDistribution) *Finding {
 	f := &Finding{State: StateHeld, Summary: "It has failed, and its status does not say why.", Advice: "Read the controller's log.", Evidence: openSteps(d)}
 	if len(f.Evidence) > 0 {
 		f.Summary, f.Advice = "It has failed: "+Sentence(f.Evidence[0].Name+" is "+f.Evidence[0].State+Prefixed(": ", f.Evidence[0].Message)), ""
+	} else {
+		f.Needs = problem.OwnPods
 	}
 	return f
 }

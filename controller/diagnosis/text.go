@@ -13,12 +13,18 @@ import (
 	"github.com/shoal-project/shoal/internal/text/table"
 )
 
-// Sentence ends s with a full stop, unless it ends with a command that users copy.
+// sentenceFor is Sentence for a message with a reason. That of a missing signature ends with the
+// command that signs, and users would copy a full stop with it.
+func sentenceFor(reason, s string) string {
+	if reason == conditions.ReasonNotSigned || reason == conditions.ReasonNotEnforced {
+		return strings.TrimSpace(s)
+	}
+	return Sentence(s)
+}
+
+// Sentence ends s with a full stop.
 func Sentence(s string) string {
 	s = strings.TrimSpace(s)
-	if command := conditions.SignCommand(s); command != "" && strings.HasSuffix(s, command) {
-		return s
-	}
 	if s == "" || strings.ContainsAny(s[len(s)-1:], ".!?") {
 		return s
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // This file gives an object without a digest the image that its version has had before (ADR 42).
@@ -137,8 +138,9 @@ func (r packRun) packExactly(ctx context.Context, image v1alpha1.PackedImage, wh
 		result, err = r.pack(ctx)
 	}
 	if _, ofSource := errors.AsType[*sources.Error](err); ofSource {
-		err = &sources.Error{Err: fmt.Errorf("this version was the image %s, %s (for other files, %s): %w",
-			image.Digest, why, replaceAdvice, err)}
+		err = &sources.Error{Err: problem.Needing(problem.Models, fmt.Errorf(
+			"this version was the image %s, %s (for other files, %s): %w",
+			image.Digest, why, replaceAdvice, err))}
 	}
 	return result, err
 }

@@ -3,7 +3,6 @@ package hub
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -23,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/model/draft"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // This file has what is special about the built-in registry. Otherwise it is a registry like all others.
@@ -120,11 +120,13 @@ func withUploadAdvice(md *v1alpha1.ModelDistribution, err error) error {
 	if md.Status.Digest != "" {
 		files = "the same files again"
 	}
-	return &sources.Error{Err: fmt.Errorf("the built-in registry does not have the image: upload %s with %s", files, uploadCommand(md))}
+	return &sources.Error{Err: problem.New("the built-in registry does not have the image").
+		Advise(problem.Models, "upload %s with %s", files, uploadCommand(md))}
 }
 
 // errNoImageVolume: containerd gives an image to every Pod of a node once it has it, and Pods have no login here.
-var errNoImageVolume = errors.New("containerd cannot read the built-in registry or that of annotations, so they give no image volumes: " +
+var errNoImageVolume error = problem.New("containerd cannot read the built-in registry or that of "+
+	"annotations, so they give no image volumes").Advise(problem.Models,
 	"name a registry in spec.targets.registries, or set spec.targets.clusters.volume to CSI")
 
 // canPullFrom reports whether clusters may pull from a location that has the image. Mirrors read the whole built-in

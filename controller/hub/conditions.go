@@ -89,7 +89,7 @@ func (w conditionWriter) describeSourceError(err *sources.Error) string {
 	if !modeluse.IsGenerated(w.md) || sources.SecretName(&w.md.Spec.ModelSource) != "" || !sources.LoginMayHelp(err) {
 		return text
 	}
-	return conditions.Truncate(text, conditions.MaxMessageBytes-len(sources.LoginAdvice)) + sources.LoginAdvice
+	return text + sources.LoginAdvice
 }
 
 // sourceReason returns the condition's reason for an error of the source.

@@ -2,10 +2,9 @@ package hub
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/shoal-project/shoal/controller/registries"
-	"github.com/shoal-project/shoal/internal/text/tenant"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // This file words the errors of ModelDistributions in namespaces that hub.secretNamespaces leaves out, or that have
@@ -13,16 +12,17 @@ import (
 
 // deniedError says what the hub may not do in a namespace, and how to allow it.
 func deniedError(namespace, action string) error {
-	return fmt.Errorf("the hub may not %s in namespace %s: add %[2]s to the Helm value hub.secretNamespaces, or bind "+
-		"the ClusterRole shoal-hub-namespaces to the hub's ServiceAccount with a RoleBinding there. %[3]s",
-		action, namespace, tenant.Restore("RoleBinding", "shoal-hub-namespaces"))
+	return problem.New("the hub may not %s in namespace %s", action, namespace).Advise(problem.Helm,
+		"add %s to the Helm value hub.secretNamespaces, or bind the ClusterRole shoal-hub-namespaces "+
+			"to the hub's ServiceAccount with a RoleBinding there. %s",
+		namespace, problem.Restore("RoleBinding", "shoal-hub-namespaces"))
 }
 
 // withSecretAdvice returns a reader whose refusals name the remedy for the hub. Those of read are for a person's account.
 func withSecretAdvice(read registries.SecretReader) registries.SecretReader {
 	return func(ctx context.Context, namespace, name string) (map[string][]byte, error) {
 		data, err := read(ctx, namespace, name)
-		if tenant.IsDenied(namespace, err) {
+		if problem.IsDenied(namespace, err) {
 			return nil, &registries.SecretError{Err: deniedError(namespace, "read the Secret "+name)}
 		}
 		return data, err
@@ -31,7 +31,7 @@ func withSecretAdvice(read registries.SecretReader) registries.SecretReader {
 
 // withJobAdvice does the same for the error of a packing in a Job.
 func withJobAdvice(namespace string, err error) error {
-	if tenant.IsDenied(namespace, err) {
+	if problem.IsDenied(namespace, err) {
 		return deniedError(namespace, "run a packing Job")
 	}
 	return err

@@ -12,6 +12,7 @@ import (
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // This file has what is special about the fleet's registry, which takes the place of the built-in
@@ -57,8 +58,8 @@ func (h *reconciler) checkTarget(md *v1alpha1.ModelDistribution, l registries.Lo
 // keeps its images, and adds none. So does a source in the built-in registry's folder.
 func (h *reconciler) checkPacking(md *v1alpha1.ModelDistribution, l registries.Location) error {
 	if h.ownsInFleet(md) && !h.cfg.Fleet.Allows(md.Namespace) {
-		return fmt.Errorf("the namespace %s may not store models in %s: "+
-			"add it to Shoal's chart value byName.namespaces", md.Namespace, l.Host)
+		return problem.New("the namespace %s may not store models in %s", md.Namespace, l.Host).
+			Advise(problem.Helm, "add it to Shoal's chart value byName.namespaces")
 	}
 	if h.cfg.BuiltIn != nil {
 		if err := sources.CheckOutsideRegistry(&md.Spec.ModelSource, h.cfg.BuiltIn.Bucket); err != nil {

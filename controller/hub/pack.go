@@ -11,6 +11,7 @@ import (
 	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // packResult is the result of the operation that packs.
@@ -117,7 +118,8 @@ func (r packRun) run(ctx context.Context) (packResult, error) {
 // claimTag checks that the hub may write the tag, and sets spec.replaceTag if it may also move it.
 func (r packRun) claimTag(ctx context.Context) (err error) {
 	if builtin.IsRecordTag(r.location().Tag) {
-		return fmt.Errorf("tags such as %s are written beside images: use another modelVersion", r.location().Tag)
+		return problem.New("tags such as %s are written beside images", r.location().Tag).
+			Advise(problem.Models, "use another modelVersion")
 	}
 	if err := r.checkPacking(r.md, r.location()); err != nil {
 		return err

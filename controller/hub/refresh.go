@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/record"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/oci/registry"
 )
@@ -136,7 +137,7 @@ func answerRefresh(md *v1alpha1.ModelDistribution, pack, hold operationState) bo
 		problem = "it has had no other revision"
 	case !isUndo(request) && len(md.Status.Earlier) >= record.MaxEarlier:
 		problem = fmt.Sprintf("it has %d earlier revisions: restart the Pods that status.earlier names", record.MaxEarlier)
-	case lacksRoom(pack.Err) && pack.Tries < maxTriesForRoom:
+	case builtin.IsFull(pack.Err) && pack.Tries < maxTriesForRoom:
 		return false
 	case needsRoom && pack.Tries >= maxTriesForRoom:
 		problem = "the source now has " + units.BytesSize(float64(size.Bytes)) + ", which exceeds spec.maxBytes: " +

@@ -214,7 +214,7 @@ func TestUploadAsksForRoom(t *testing.T) {
 		fits  bool
 	}{{3, false}, {2, true}} {
 		reserve := func() error { return s.store(md).Repo.Reserve(t.Context(), "v1", c.units*unit) }
-		if err := reserve(); !lacksRoom(err) {
+		if err := reserve(); !builtin.IsFull(err) {
 			t.Fatal(err)
 		}
 		want := v1alpha1.UploadRoom{Request: builtin.RoomRequest(key, n), MayFit: c.fits}

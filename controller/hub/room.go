@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -83,11 +82,6 @@ func (c *roomChoice) withdraw(waiter types.UID) {
 	}
 }
 
-// lacksRoom reports whether the built-in registry has refused an image. A Job reports only the text.
-func lacksRoom(err error) bool {
-	return err != nil && strings.Contains(err.Error(), builtin.NoRoomAdvice)
-}
-
 // lastRefusal returns a text that differs for each refusal of an object's image by the built-in registry.
 // It is "" if the object does not wait for room.
 func lastRefusal(o observed) string {
@@ -95,11 +89,11 @@ func lastRefusal(o observed) string {
 	switch {
 	case o.builtIn.roomRequest != "" || !isTarget:
 		return o.builtIn.roomRequest
-	case lacksRoom(o.packing.Err):
+	case builtin.IsFull(o.packing.Err):
 		return o.packing.Next.String()
 	}
 	for _, r := range o.registries {
-		if lacksRoom(r.copy.Err) {
+		if builtin.IsFull(r.copy.Err) {
 			return r.copy.Next.String()
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/oci/signature"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Signing says which models the hub signs. Both lists are required: whoever may create a ModelDistribution could
@@ -105,8 +106,9 @@ func (s *Signing) checkTarget(l registries.Location) error {
 		covers := strings.HasPrefix(prefix, l.Repository+":") ||
 			isOpen && (strings.HasPrefix(l.Repository, prefix) || strings.HasPrefix(prefix, l.Repository+"@"))
 		if isImage && covers && hostKey(host) == hostKey(l.Host) {
-			return fmt.Errorf("the hub writes no image to %s/%s, because it signs what is there: name another repository, "+
-				"or narrow %q in the Helm value signatures.signing.sources", l.Host, l.Repository, entry)
+			return problem.New("the hub writes no image to %s/%s, because it signs what is there",
+				l.Host, l.Repository).Advise(problem.Helm|problem.Models,
+				"name another repository, or narrow %q in the Helm value signatures.signing.sources", entry)
 		}
 	}
 	return nil

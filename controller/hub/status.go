@@ -44,6 +44,7 @@ func updateStatus(md *v1alpha1.ModelDistribution, o observed, status *v1alpha1.M
 		w.setDeleting()
 	}
 	status.Phase = phase(md, o, status)
+	describeProblem(o, status)
 	w.describeIdle()
 	w.setForTools()
 	status.Summary = summarize(o, status)

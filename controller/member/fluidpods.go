@@ -13,8 +13,8 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/internal/podview"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/internal/text/stuck"
-	"github.com/shoal-project/shoal/internal/text/tenant"
 )
 
 // addFluidObstacles adds the Pods that wait on a node without Fluid's Pod. No peer hears of them, because it is Fluid's
@@ -36,7 +36,7 @@ func addFluidObstacles(ctx context.Context, byModel map[string][]obstacle, o *cl
 				continue
 			}
 			what := fmt.Sprintf("the Pod %s waits: Fluid has no Pod on its node. %s", name,
-				tenant.See("kubectl describe daemonset --namespace "+p.Namespace+" "+datasetName(r)+"-fuse"))
+				problem.See("kubectl describe daemonset --namespace "+p.Namespace+" "+datasetName(r)+"-fuse"))
 			byModel[r.Name] = append(byModel[r.Name], obstacle{stuck.Because(stuck.NoFluidPod, what), node, []string{name}})
 		}
 		slices.SortStableFunc(byModel[r.Name], func(a, b obstacle) int { return cmp.Compare(a.node, b.node) })

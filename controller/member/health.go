@@ -66,8 +66,8 @@ func (o *outages) update(states []*replicaState, trackerDown bool, now time.Time
 	return recent
 }
 
-// problem is something that a person has to correct. The zero value means none.
-type problem struct{ reason, message string }
+// fault is something that a person has to correct. The zero value means none.
+type fault struct{ reason, message string }
 
 // describeCommand returns the command that shows why the Pods of a component do not run.
 func describeCommand(component string) string {
@@ -93,8 +93,8 @@ func (s *replicaState) setHealthy() {
 	var reason string
 	var messages []string
 	for _, p := range slices.Concat(
-		[]problem{mirror, refusedNodes(region)}, s.stuckProblems(),
-		[]problem{s.unservedPods(&m), s.staleLabels(), isolatedPeers(region), s.brokenWebhook(), s.refusedList(), s.missedNodes()},
+		[]fault{mirror, refusedNodes(region)}, s.stuckProblems(),
+		[]fault{s.unservedPods(&m), s.staleLabels(), isolatedPeers(region), s.brokenWebhook(), s.refusedList(), s.missedNodes()},
 	) {
 		if p.reason != "" {
 			reason, messages = cmp.Or(reason, p.reason), append(messages, conditions.Shorten(p.message))
@@ -109,11 +109,11 @@ func (s *replicaState) setHealthy() {
 
 // mirrorProblem returns the problem of the region's mirrors. blocks means that no mirror can deliver a model. region
 // may be nil.
-func mirrorProblem(region *wire.RegionStatus) (p problem, blocks bool) {
+func mirrorProblem(region *wire.RegionStatus) (p fault, blocks bool) {
 	switch {
 	case region == nil:
 	case region.NoMirror:
-		return problem{conditions.ReasonNoMirror, fmt.Sprintf(
+		return fault{conditions.ReasonNoMirror, fmt.Sprintf(
 			"no mirror reports to the region's tracker, so a node can get the model only from another node: run %s in the cluster of the region. "+
 				"If the Pod is Pending, correct the Helm values mirror.nodeSelector, mirror.tolerations or mirror.resources. "+
 				"If its claim gets no volume, run kubectl delete statefulset,pvc -A -l %s, "+
@@ -121,96 +121,96 @@ func mirrorProblem(region *wire.RegionStatus) (p problem, blocks bool) {
 				"With mirror.replicas=2, one mirror may fail", describeCommand("mirror"), podLabels("mirror"))}, true
 	case region.FullMirrors.Count > 0:
 		full := region.FullMirrors
-		return problem{conditions.ReasonMirrorFull, fmt.Sprintf("%d of %s unable to store more: %s: %s",
+		return fault{conditions.ReasonMirrorFull, fmt.Sprintf("%d of %s unable to store more: %s: %s",
 			full.Count, conditions.Count(int(region.Mirrors), "mirror is", "mirrors are"), full.First.Node, full.First.Message,
 		)}, region.RefusingMirrors.Count == region.Mirrors
 	}
-	return problem{}, false
+	return fault{}, false
 }
 
 // isolatedPeers returns the problem of nodes that cannot reach other nodes. They still get models, from the mirror.
-func isolatedPeers(region *wire.RegionStatus) problem {
+func isolatedPeers(region *wire.RegionStatus) fault {
 	if region == nil || region.IsolatedNodes.Count == 0 {
-		return problem{}
+		return fault{}
 	}
 	nodes := region.IsolatedNodes
-	return problem{wire.ProblemPeersUnreachable, fmt.Sprintf("%s cannot reach other peers: %s: %s",
+	return fault{wire.ProblemPeersUnreachable, fmt.Sprintf("%s cannot reach other peers: %s: %s",
 		conditions.Count(int(nodes.Count), "node", "nodes"), nodes.First.Node, nodes.First.Message)}
 }
 
 // refusedNodes returns the problem of nodes beyond the tracker's limit.
-func refusedNodes(region *wire.RegionStatus) problem {
+func refusedNodes(region *wire.RegionStatus) fault {
 	if region == nil || region.RefusedNodes.Count == 0 {
-		return problem{}
+		return fault{}
 	}
 	nodes := region.RefusedNodes
-	return problem{reasonTooManyNodes, fmt.Sprintf("the status leaves out %s, such as %s: %s",
+	return fault{reasonTooManyNodes, fmt.Sprintf("the status leaves out %s, such as %s: %s",
 		conditions.Count(int(nodes.Count), "node", "nodes"), nodes.First.Node, nodes.First.Message)}
 }
 
 // unservedPods returns the problem of Pods that wait for a node with the model, while no node has it or will get it.
-func (s *replicaState) unservedPods(m *wire.ModelStatus) problem {
+func (s *replicaState) unservedPods(m *wire.ModelStatus) fault {
 	pods, advice := s.region.waitingPods[s.replica.Name], s.region.advice[s.replica.Name]
 	if advice.Obstacle != "" {
-		return problem{reasonPodUnserved, advice.Obstacle + ". Correct that, or create the Pod without shoal.dev/schedule: required"}
+		return fault{reasonPodUnserved, advice.Obstacle + ". Correct that, or create the Pod without shoal.dev/schedule: required"}
 	}
 	if len(pods) == 0 || advice.Expected || m.HoldersRevision != "" || m.Wanted > 0 || m.Fetching > 0 || len(s.region.requested[s.replica.Name]) > 0 {
-		return problem{}
+		return fault{}
 	}
 	fix := "no node that could fetch it has room for them: add a node with a peer " +
 		"(autoscalers do that only with the Helm value steering.placeholders, since Kubernetes 1.30)"
 	if s.replica.Spec.Paused {
 		fix = "it is paused: set spec.paused to false"
 	}
-	return problem{reasonPodUnserved, fmt.Sprintf(
+	return fault{reasonPodUnserved, fmt.Sprintf(
 		"Pods with shoal.dev/schedule: required stay Pending (%s), because no node has the model, and %s, or create the Pods without that label",
 		conditions.FirstOf(pods, ", "), fix)}
 }
 
 // staleLabels returns the problem of nodes that have the label for a model, but not the model.
-func (s *replicaState) staleLabels() problem {
+func (s *replicaState) staleLabels() fault {
 	nodes := s.region.staleLabels[s.replica.Name]
 	if len(nodes) == 0 {
-		return problem{}
+		return fault{}
 	}
-	return problem{reasonStaleLabel, fmt.Sprintf(
+	return fault{reasonStaleLabel, fmt.Sprintf(
 		"new Pods with shoal.dev/schedule: required can land on %s and wait there: the peer does not report the model, "+
 			"but the node keeps its label for a Pod that runs there. Run shoal doctor, and cordon the node until it is repaired",
 		conditions.FirstOf(nodes, ", "))}
 }
 
 // missedNodes returns the problem of Pods that had to download the model, although a node with it had room.
-func (s *replicaState) missedNodes() problem {
+func (s *replicaState) missedNodes() fault {
 	advice := s.region.advice[s.replica.Name]
 	if advice.Missed == 0 {
-		return problem{}
+		return fault{}
 	}
-	return problem{reasonMissedNodes, fmt.Sprintf(
+	return fault{reasonMissedNodes, fmt.Sprintf(
 		"in the last hour, %d Pods (such as %s) started on nodes without the model, although nodes with it had room. "+
 			"The scheduler looks only at a sample of a large cluster: set the Helm value steering.strong=true", advice.Missed, advice.LastMissed)}
 }
 
 // brokenWebhook returns the problem that new Pods are not steered.
-func (s *replicaState) brokenWebhook() problem {
+func (s *replicaState) brokenWebhook() fault {
 	if s.webhookProblem == "" {
-		return problem{}
+		return fault{}
 	}
-	return problem{reasonNoSteering, "new Pods may not prefer the nodes with the model, and get no model by their annotation, " +
+	return fault{reasonNoSteering, "new Pods may not prefer the nodes with the model, and get no model by their annotation, " +
 		"because Shoal's webhook does not work: " + s.webhookProblem}
 }
 
 // refusedList returns the problem of a claim on which Shoal cannot list the nodes with the model.
-func (s *replicaState) refusedList() problem {
+func (s *replicaState) refusedList() fault {
 	refusal := s.region.advice[s.replica.Name].Refusal
 	if refusal == "" {
-		return problem{}
+		return fault{}
 	}
-	return problem{reasonNoSteering, "new Pods may not prefer the nodes with the model, because Shoal cannot change its claim. " +
+	return fault{reasonNoSteering, "new Pods may not prefer the nodes with the model, because Shoal cannot change its claim. " +
 		"Allow that, or delete the claim when no Pod uses it, and Shoal creates another one (" + refusal + ")"}
 }
 
 // noNodes says why no node preloads the model. That needs a person only if the selector has found nodes.
-func (s *replicaState) noNodes() problem {
+func (s *replicaState) noNodes() fault {
 	selector := labels.Set{}
 	for name, value := range s.replica.Spec.PreloadConfig.NodeSelector {
 		selector[name] = string(value)
@@ -219,11 +219,11 @@ func (s *replicaState) noNodes() problem {
 		"or run " + describeCommand("peer")
 	switch {
 	case len(selector) == 0:
-		return problem{conditions.ReasonNoNodes, noPeer}
+		return fault{conditions.ReasonNoNodes, noPeer}
 	case len(s.candidates) > 0:
-		return problem{stuck.NoPeer, noPeer}
+		return fault{stuck.NoPeer, noPeer}
 	}
-	return problem{conditions.ReasonNoNodes, fmt.Sprintf(
+	return fault{conditions.ReasonNoNodes, fmt.Sprintf(
 		"preloadConfig.nodeSelector (%s) matches no node that is ready: unless its pool has scaled to zero, correct it, or run kubectl label node NODE %s",
 		selector, strings.ReplaceAll(selector.String(), ",", " "))}
 }

@@ -33,7 +33,8 @@ func findObstacles(objects *clusterObjects, states []*replicaState, region *regi
 	for node, problems := range region.problems {
 		for _, p := range problems {
 			if p.Pods != "" {
-				byModel[p.Model] = append(byModel[p.Model], obstacle{stuck.Cause{Reason: p.Reason, Message: p.Message}, node, p.PodNames()})
+				cause := stuck.Cause{Reason: p.Reason, Message: p.Message, Needs: p.Needs}
+				byModel[p.Model] = append(byModel[p.Model], obstacle{cause, node, p.PodNames()})
 			}
 		}
 	}
@@ -54,7 +55,8 @@ func (s *replicaState) stuckDownloads() (found []obstacle) {
 	add := func(notes []wire.NodeNote, pods []string) {
 		for _, n := range notes {
 			if n.Reason != "" {
-				found = append(found, obstacle{stuck.Cause{Reason: n.Reason, Message: n.Message}, n.Node, pods})
+				cause := stuck.Cause{Reason: n.Reason, Message: n.Message, Needs: stuck.Needs(n.Reason)}
+				found = append(found, obstacle{cause, n.Node, pods})
 			}
 		}
 	}
@@ -70,14 +72,14 @@ func (s *replicaState) stuckDownloads() (found []obstacle) {
 
 // stuckProblems returns one problem for each reason that concerns Pods. Pods that wait come before those that run. The
 // condition Preloaded has the obstacles of preloads.
-func (s *replicaState) stuckProblems() (all []problem) {
+func (s *replicaState) stuckProblems() (all []fault) {
 	byReason := map[string][]obstacle{}
 	for _, o := range s.stuck {
 		if len(o.pods) > 0 {
 			byReason[o.Reason] = append(byReason[o.Reason], o)
 		}
 	}
-	var running []problem
+	var running []fault
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
 		first, others := byReason[reason][0], byReason[reason][1:]
 		message := first.String()
@@ -89,9 +91,9 @@ func (s *replicaState) stuckProblems() (all []problem) {
 			message = fmt.Sprintf("node %s (also %s): %s", first.node, conditions.FirstOf(nodes, ", "), first.Message)
 		}
 		if reason == stuck.FilesDamaged || reason == stuck.RunsUnsigned {
-			running = append(running, problem{reason, message})
+			running = append(running, fault{reason, message})
 		} else {
-			all = append(all, problem{conditions.ReasonPodsStuck, message})
+			all = append(all, fault{conditions.ReasonPodsStuck, message})
 		}
 	}
 	return append(all, running...)

@@ -71,6 +71,7 @@ func (e *podEvents) send(ctx context.Context, event podEvent) (done bool) {
 	if err == nil && pod.Spec.NodeName == event.node {
 		conditions.RecordPodEvent(e.events, &pod, conditions.PodEvent{
 			Type: corev1.EventTypeWarning, Reason: event.reason, Action: action, Message: event.message,
+			Needs: stuck.Needs(event.reason),
 		})
 	}
 	return true

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -105,9 +106,10 @@ func (r *requestedImages) update(o *clusterObjects, now time.Time) (postponed bo
 func (o *clusterObjects) imageEventsOf(p *corev1.Pod) (all []waitEvent) {
 	reported := o.imageProgress[p.Spec.NodeName]
 	for _, image := range o.podImages(p) {
+		var needs problem.Needs
 		add := func(reason, text string) {
 			message := image.named + " " + text
-			all = append(all, waitEvent{p.UID, image.named, corev1.EventTypeNormal, reason, message})
+			all = append(all, waitEvent{p.UID, image.named, corev1.EventTypeNormal, reason, message, needs})
 		}
 		fail := func(cause string) { add(reasonNotPrefetched, "is left to the kubelet: "+cause) }
 		i := slices.IndexFunc(reported, func(r wire.ImageProgress) bool {
@@ -126,6 +128,7 @@ func (o *clusterObjects) imageEventsOf(p *corev1.Pod) (all []waitEvent) {
 		case reported[i].State == wire.ImageStored:
 			add(reasonPrefetched, "is on the node's disk, for the kubelet's pull with the Pod's login")
 		case reported[i].State == wire.ImageFailed:
+			needs = reported[i].Needs
 			fail(reported[i].Message)
 		}
 	}

@@ -68,24 +68,24 @@ func (s *replicaState) wantsImages() bool {
 }
 
 // countImages returns how many wanted nodes have all images, and why not all of them do.
-func (s *replicaState) countImages(m *wire.ModelStatus) (complete int32, p problem) {
+func (s *replicaState) countImages(m *wire.ModelStatus) (complete int32, p fault) {
 	n, failed := m.Images.Complete, m.Images.Failed
 	switch {
 	case !s.wantsImages():
-		return 0, problem{}
+		return 0, fault{}
 	case s.images.problem != "":
-		return 0, problem{conditions.ReasonImagesFailed, "preloadConfig.images: " + s.images.problem}
+		return 0, fault{conditions.ReasonImagesFailed, "preloadConfig.images: " + s.images.problem}
 	case len(s.images.references) == 0:
-		return 0, problem{conditions.ReasonWaiting, errSecretNotWritten.Error()}
+		return 0, fault{conditions.ReasonWaiting, errSecretNotWritten.Error()}
 	case !slices.Equal(m.Images.References, s.images.references):
-		return 0, problem{conditions.ReasonWaiting, "the region's tracker has not counted " +
+		return 0, fault{conditions.ReasonWaiting, "the region's tracker has not counted " +
 			"preloadConfig.images yet: if this does not change, upgrade Shoal where the tracker runs"}
 	case failed.Count > 0:
-		return n, problem{conditions.ReasonImagesFailed, fmt.Sprintf("%d of %d nodes lack an image: %s: %s",
+		return n, fault{conditions.ReasonImagesFailed, fmt.Sprintf("%d of %d nodes lack an image: %s: %s",
 			failed.Count, m.Wanted, failed.First.Node, failed.First.Message)}
 	case n < m.Wanted:
-		return n, problem{conditions.ReasonInProgress,
+		return n, fault{conditions.ReasonInProgress,
 			fmt.Sprintf("%d of %d nodes have preloadConfig.images", n, m.Wanted)}
 	}
-	return n, problem{}
+	return n, fault{}
 }

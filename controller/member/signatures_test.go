@@ -68,7 +68,7 @@ func TestNodesMissSignature(t *testing.T) {
 		s.stuck = []obstacle{{cause, "n1", strings.Fields(tc.pods)}}
 		s.updateStatus()
 		if get(shoalv1alpha1.ConditionReady).Reason != tc.ready || get(shoalv1alpha1.ConditionHealthy).Reason != tc.healthy ||
-			!strings.HasSuffix(get(shoalv1alpha1.ConditionSigned).Message, "… "+command) {
+			!strings.HasSuffix(get(shoalv1alpha1.ConditionSigned).Message, " "+command) {
 			t.Errorf("%s: %+v", name, s.replica.Status.Conditions)
 		}
 		if s.hasReason(shoalv1alpha1.ConditionSigned, "NotEnforced") != (tc.namespaces == "test") {

@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/internal/text/stuck"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -25,6 +26,7 @@ const maxWaitEvents = 200
 type waitEvent struct {
 	pod                               types.UID
 	model, eventType, reason, message string
+	needs                             problem.Needs
 }
 
 // recordWaiting records the Events of waiting Pods that are new. It reports whether some are left for the next call.
@@ -45,6 +47,7 @@ func (e *podEvents) recordWaiting(o *clusterObjects, byModel map[string][]obstac
 				action := "Wait-" + digest.FromString(event.message).Encoded()[:8]
 				conditions.RecordPodEvent(e.events, p, conditions.PodEvent{
 					Type: event.eventType, Reason: event.reason, Action: action, Message: event.message,
+					Needs: event.needs,
 				})
 			}
 			e.told[key], unfinished = done, unfinished || !done
@@ -73,7 +76,7 @@ func (o *clusterObjects) waitEventsOf(p *corev1.Pod, byModel map[string][]obstac
 			}
 			if in.node == p.Spec.NodeName && !concernsRunningPods(in.Reason) && waitsToo {
 				message := hidePods(in.Message, in.pods, p.Namespace)
-				all = append(all, waitEvent{p.UID, model, corev1.EventTypeWarning, in.Reason, message})
+				all = append(all, waitEvent{p.UID, model, corev1.EventTypeWarning, in.Reason, message, in.Needs})
 			}
 		}
 		for _, w := range waits {
@@ -82,7 +85,7 @@ func (o *clusterObjects) waitEventsOf(p *corev1.Pod, byModel map[string][]obstac
 				reason = reasonArrived
 			}
 			if w.Model == model && (model != "" || w.Pod == name) {
-				all = append(all, waitEvent{p.UID, model, corev1.EventTypeNormal, reason, w.Message})
+				all = append(all, waitEvent{p.UID, model, corev1.EventTypeNormal, reason, w.Message, 0})
 			}
 		}
 	}

@@ -10,8 +10,10 @@ import (
 
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // SizeError means that a source is larger than spec.maxBytes allows.
@@ -25,6 +27,9 @@ func (e *SizeError) Error() string {
 	return fmt.Sprintf("the source has %s, and spec.maxBytes is %d: raise it to %d, or choose fewer files",
 		units.BytesSize(float64(e.Bytes)), e.Limit, e.Bytes)
 }
+
+// RemedyNeeds answers problem.NeedsOf.
+func (*SizeError) RemedyNeeds() problem.Needs { return problem.Models }
 
 // RegistryAtFault reports whether a packing failed because of its registry, so that another registry may work.
 func RegistryAtFault(err error) bool {
@@ -94,6 +99,9 @@ type reportedError struct {
 	Size         *SizeError `json:"size,omitempty"`
 	MayPass      bool       `json:"mayPass,omitempty"`
 	LoginMayHelp bool       `json:"loginMayHelp,omitempty"`
+	// Reason and Needs are those of package problem.
+	Reason string        `json:"reason,omitempty"`
+	Needs  problem.Needs `json:"needs,omitempty"`
 }
 
 // errorClass is the cause of an error. The hub's plan and status depend on it.
@@ -116,6 +124,10 @@ func reportError(err error) *reportedError {
 	message := err.Error()
 	r := &reportedError{Class: classOther, Message: strings.ToValidUTF8(message[:min(len(message), maxErrorBytes)], "")}
 	r.MayPass, r.LoginMayHelp = MayPass(err), sources.LoginMayHelp(err)
+	r.Needs = problem.NeedsOf(err)
+	if builtin.IsFull(err) {
+		r.Reason = builtin.ReasonFull
+	}
 	r.Size, _ = errors.AsType[*SizeError](err)
 	_, isSource := errors.AsType[*sources.Error](err)
 	_, isSecret := errors.AsType[*registries.SecretError](err)
@@ -142,7 +154,7 @@ func (r *reportedError) err() error {
 	if r.Size != nil {
 		return r.Size
 	}
-	err := errors.New(r.Message)
+	var err error = &problem.Problem{Reason: r.Reason, Err: errors.New(r.Message), Needs: r.Needs}
 	if r.MayPass {
 		err = reportedOutage{err}
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
-	"github.com/shoal-project/shoal/internal/text/tenant"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // checkInputs checks the Secrets and the volume that a Pod will mount. If one is missing, the kubelet would wait for it
@@ -61,7 +61,8 @@ func (j *Jobs) withAccountAdvice(task jobTask, err error) error {
 	if err == nil || !lacksAccount {
 		return err
 	}
-	return fmt.Errorf("%w. The Job had no cloud role. %s", err, tenant.Restore("ServiceAccount", roleAccount))
+	remedy := problem.Restore("ServiceAccount", roleAccount)
+	return problem.Needing(problem.Helm, fmt.Errorf("%w. The Job had no cloud role. %s", err, remedy))
 }
 
 // checkClaim returns an error if a Pod cannot mount the volume of a claim.

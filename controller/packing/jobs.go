@@ -19,7 +19,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/text/tenant"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Jobs packs models in Jobs. It is the hub's side of a packing. All of its state is in the API server, so a restarted hub
@@ -137,7 +137,7 @@ func jobError(job *batchv1.Job) error {
 	for _, c := range job.Status.Conditions {
 		if c.Type == batchv1.JobFailed && c.Status == corev1.ConditionTrue {
 			return fmt.Errorf("the Job %s/%s has failed, %s: %s. %s", job.Namespace, job.Name, c.Reason, c.Message,
-				tenant.See("kubectl logs --namespace "+job.Namespace+" job/"+job.Name+" --container "+containerName))
+				problem.See("kubectl logs --namespace "+job.Namespace+" job/"+job.Name+" --container "+containerName))
 		}
 		if c.Type == batchv1.JobComplete && c.Status == corev1.ConditionTrue {
 			return fmt.Errorf("the Job %s/%s has succeeded, but did not report a result", job.Namespace, job.Name)
@@ -159,7 +159,7 @@ func startProblem(job *batchv1.Job, now time.Time) string {
 }
 
 func seePods(job *batchv1.Job) string {
-	return tenant.See("kubectl describe pods --namespace " + job.Namespace + " --selector job-name=" + job.Name)
+	return problem.See("kubectl describe pods --namespace " + job.Namespace + " --selector job-name=" + job.Name)
 }
 
 // readReport returns the Job of md, nil if there is none, and the last report of its Pod.

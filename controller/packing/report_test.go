@@ -10,8 +10,10 @@ import (
 
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
+	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // TestReportError: an error that a Job reports has the same message and cause in the hub.
@@ -27,6 +29,7 @@ func TestReportError(t *testing.T) {
 		"wrong file":      &sources.Error{Err: &publish.ChecksumError{Path: "a"}},
 		"login":           &sources.Error{Err: &registry.Error{Registry: "a", Status: 401, Err: errors.New("who?")}},
 		"other":           errors.New("disk is full"),
+		"full":            &registry.Error{Registry: builtin.Host, Status: 507, Err: errors.New("no")},
 		"outage":          &sources.Error{Err: &registry.Error{Registry: "a", Status: 503, Err: errors.New("busy")}},
 	} {
 		raw, jsonErr := json.Marshal(jobReport{Error: reportError(err)})
@@ -46,6 +49,9 @@ func TestReportError(t *testing.T) {
 		}
 		if sources.LoginMayHelp(got) != (name == "login") {
 			t.Errorf("%s: LoginMayHelp is %t", name, sources.LoginMayHelp(got))
+		}
+		if builtin.IsFull(got) != (name == "full") || problem.NeedsOf(got) != problem.NeedsOf(err) {
+			t.Errorf("%s: full: %t, needs %q", name, builtin.IsFull(got), problem.NeedsOf(got).Names())
 		}
 		_, gotSource := errors.AsType[*sources.Error](got)
 		_, wantSource := errors.AsType[*sources.Error](err)

@@ -1,12 +1,10 @@
 package registries
 
 import (
-	"errors"
-	"fmt"
-
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // SetDefaultRegistry names the built-in registry in md if it names no other one. The result is not for the API server.
@@ -40,16 +38,18 @@ func HasBuiltInSource(spec *v1alpha1.ModelDistributionSpec) bool {
 }
 
 // ErrBuiltInOff means that a ModelDistribution needs the built-in registry, and that the hub has none.
-var ErrBuiltInOff = errors.New("the built-in registry is turned off: name a registry in spec.targets.registries, " +
-	"or set the Helm value registry.enabled to true")
+var ErrBuiltInOff error = problem.New("the built-in registry is turned off").Advise(
+	problem.Helm|problem.Models,
+	"name a registry in spec.targets.registries, or set the Helm value registry.enabled to true")
 
 // openBuiltIn opens a repository of the built-in registry. The hub's certificate is valid for all of them, so this is
 // what keeps a namespace from using the hub to read or write the models of another one.
 func (c *Client) openBuiltIn(namespace string, l Location, cfg registry.Config) (*registry.Repository, error) {
 	switch {
 	case !builtin.InNamespace(l.Repository, namespace):
-		return nil, fmt.Errorf("%s/%s does not belong to the namespace %s: to get a model of another namespace, "+
-			"add yours to spec.targets.clusters.namespaces of its ModelDistribution", l.Host, l.Repository, namespace)
+		return nil, problem.New("%s/%s does not belong to the namespace %s",
+			l.Host, l.Repository, namespace).Advise(problem.Models, "to get a model of another "+
+			"namespace, add yours to spec.targets.clusters.namespaces of its ModelDistribution")
 	case c.BuiltIn == nil:
 		return nil, ErrBuiltInOff
 	}

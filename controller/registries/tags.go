@@ -2,12 +2,12 @@ package registries
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/model/publish"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // MayMoveTag reports whether md may take the tag at a location from other content: if its spec says so,
@@ -21,14 +21,15 @@ func MayMoveTag(md *v1alpha1.ModelDistribution, l Location) bool {
 // WithAdvice adds to an error of package publish what the author of a ModelDistribution can do.
 func WithAdvice(err error) error {
 	if _, ok := errors.AsType[*publish.TagError](err); ok {
-		return fmt.Errorf("%w: use another modelVersion, or set spec.replaceTag to true. "+
-			"To deliver that image instead, name it in spec.modelSource.image", err)
+		return problem.New("%w", err).Advise(problem.Models, "use another modelVersion, or set "+
+			"spec.replaceTag to true. To deliver that image instead, name it in spec.modelSource.image")
 	}
 	if _, ok := errors.AsType[*publish.DigestError](err); ok {
-		return fmt.Errorf("%w: restore its files, or create another ModelDistribution with another modelVersion", err)
+		return problem.New("%w", err).Advise(problem.Models,
+			"restore its files, or create another ModelDistribution with another modelVersion")
 	}
 	if incomplete, ok := errors.AsType[*publish.IncompleteError](err); ok {
-		return incompleteError{incomplete}
+		return problem.Needing(problem.Models, incompleteError{incomplete})
 	}
 	return err
 }

@@ -1,13 +1,9 @@
 package scheduling
 
 import (
-	"context"
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
-	"sigs.k8s.io/controller-runtime/pkg/webhook/admission"
-
-	"github.com/shoal-project/shoal/internal/text/tenant"
 )
 
 // Advice is what the status of a model should say about the steering of its Pods.
@@ -50,16 +46,4 @@ func (c *Controller) giveAdvice() {
 	}
 	c.misses.advise(byModel)
 	c.region.SetAdvice(byModel)
-}
-
-// handleForUsers is handle, with a note on who must act in the refusal and in each warning.
-func (w *Webhook) handleForUsers(ctx context.Context, request admission.Request) admission.Response {
-	response := w.handle(ctx, request)
-	if response.Result != nil {
-		response.Result.Message = tenant.WithWhoActs(response.Result.Message)
-	}
-	for i, warning := range response.Warnings {
-		response.Warnings[i] = tenant.WithWhoActs(warning)
-	}
-	return response
 }

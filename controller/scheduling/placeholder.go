@@ -16,6 +16,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/internal/podview"
 	"github.com/shoal-project/shoal/internal/kube"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // No new node has the label that a Pod requires, so no autoscaler adds a node for that Pod. Two kinds of Pods in Shoal's
@@ -119,6 +120,7 @@ func (p *placeholders) update(ctx context.Context, placed []placement, existing 
 func (p *placeholders) tellOf(obstacle string, user *corev1.Pod) {
 	conditions.RecordPodEvent(p.events, user, conditions.PodEvent{
 		Type: corev1.EventTypeWarning, Reason: reasonNoPlaceholder, Action: "AskForNode",
+		Needs: problem.Helm,
 		Message: fmt.Sprintf("No autoscaler adds or keeps a node for this Pod, because %.650s. Create the Pod without "+
 			"shoal.dev/schedule: required. If a policy refuses the placeholder, adapt the values placeholders of Shoal's chart", obstacle),
 	})

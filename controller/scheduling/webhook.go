@@ -23,6 +23,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // WebhookConfig configures a Webhook.
@@ -43,6 +44,7 @@ type WebhookConfig struct {
 }
 
 // Admitter gives new Pods their models. An error refuses the object.
+// A warning says who must act (problem.ForTenant).
 type Admitter interface {
 	// AdmitPod changes a Pod before it is steered.
 	AdmitPod(ctx context.Context, pod *corev1.Pod, namespace string) (warnings []string, err error)
@@ -119,7 +121,7 @@ func RunStandby(ctx context.Context, apiServer client.Client, cfg WebhookConfig,
 }
 
 func (w *Webhook) newServer() (*http.Server, error) {
-	handler, err := admission.StandaloneWebhook(&admission.Webhook{Handler: admission.HandlerFunc(w.handleForUsers)}, admission.StandaloneOptions{})
+	handler, err := admission.StandaloneWebhook(&admission.Webhook{Handler: admission.HandlerFunc(w.handle)}, admission.StandaloneOptions{})
 	return &http.Server{
 		Handler: handler, ReadTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
 		ErrorLog: slog.NewLogLogger(w.cfg.Log.Handler(), slog.LevelDebug),
@@ -138,7 +140,7 @@ func (w *Webhook) handle(ctx context.Context, request admission.Request) admissi
 	default:
 		warnings, refusal := w.cfg.Admitter.CheckObject(ctx, request)
 		if refusal != nil {
-			return admission.Denied(refusal.Error())
+			return admission.Denied(problem.ForTenant(refusal))
 		}
 		return admission.Allowed("").WithWarnings(warnings...)
 	}
@@ -169,7 +171,7 @@ func (w *Webhook) patchPod(ctx context.Context, request admission.Request) (admi
 	if w.cfg.Admitter != nil {
 		var refusal error
 		if warnings, refusal = w.cfg.Admitter.AdmitPod(ctx, &pod, request.Namespace); refusal != nil {
-			return admission.Denied(refusal.Error()), nil
+			return admission.Denied(problem.ForTenant(refusal)), nil
 		}
 	}
 	if w.standby && reflect.DeepEqual(unchanged, &pod) { // it is for the controller or the policies to steer

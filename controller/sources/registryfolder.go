@@ -1,12 +1,12 @@
 package sources
 
 import (
-	"fmt"
 	"path"
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/source/bucket"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // CheckOutsideRegistry returns an *Error if a source is the folder of the built-in registry, lies in
@@ -24,8 +24,9 @@ func CheckOutsideRegistry(s *v1alpha1.ModelSource, registryURL string) error {
 	for _, folder := range foldersOf(s) {
 		isInside, isParent := strings.HasPrefix(folder, own), strings.HasPrefix(own, folder)
 		if isInside || isParent {
-			return &Error{Err: fmt.Errorf("the source overlaps %s, the folder of the built-in registry "+
-				"(registry.bucket.url): name a folder beside it, or a bucket with another name", registryURL)}
+			return &Error{Err: problem.New("the source overlaps %s, the folder of the built-in "+
+				"registry (registry.bucket.url)", registryURL).Advise(problem.Helm|problem.Models,
+				"name a folder beside it, or a bucket with another name")}
 		}
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/source"
 	"github.com/shoal-project/shoal/internal/source/folder"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
 
@@ -26,7 +27,8 @@ type volume struct {
 // openVolume opens the source's folder in its volume, which is mounted at mount.
 func openVolume(s *v1alpha1.ModelSource, files source.Globs, mount string) (publish.Source, error) {
 	if mount == "" {
-		return nil, errors.New("only a packing Job can read a volume: set hub.packer=job in the values of Shoal's chart (--packer=job of the controller)")
+		return nil, problem.New("only a packing Job can read a volume").Advise(problem.Helm,
+			"set hub.packer=job in the values of Shoal's chart (--packer=job of the controller)")
 	}
 	v := &volume{claim: s.PVC.ClaimName}
 	mount, err := filepath.EvalSymlinks(mount)

@@ -160,9 +160,3 @@ func ParseAddress(address string) (string, error) {
 	}
 	return u.Host, nil
 }
-
-// SizeValue is the chart's value for the size of the registry's volume. A refusal for lack of room names it.
-const SizeValue = "registry.storage.size"
-
-// NoRoomAdvice is in every refusal for lack of room, also in those of a bucket.
-const NoRoomAdvice = ": delete models, "

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -13,10 +14,21 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Describe is the command that shows why the registry does not run.
 const Describe = "kubectl describe pods -A -l app.kubernetes.io/part-of=shoal,app.kubernetes.io/component=registry"
+
+// ReasonFull is the reason of the problem that the built-in registry has no room for an image.
+const ReasonFull = "RegistryFull"
+
+// IsFull reports whether err is that refusal, or a packing Job's report of it.
+func IsFull(err error) bool {
+	e, ok := errors.AsType[*registry.Error](err)
+	isRefusal := ok && e.Registry == Host && e.Status == http.StatusInsufficientStorage
+	return isRefusal || problem.ReasonOf(err) == ReasonFull
+}
 
 // Client says how a process reaches the registry, and who it is there.
 type Client struct {

@@ -13,6 +13,7 @@ import (
 	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // ECRLogin returns a new temporary login for a registry of Amazon ECR, and none for other hosts. It
@@ -44,6 +45,9 @@ func (a *AWS) ECRLogin(ctx context.Context, host string) (auth.Credential, error
 // ecrError says why ECR gave no login. It does not unwrap: a timeout of the SDK must not look like the
 // end of the caller's context.
 type ecrError struct{ cause error }
+
+// RemedyNeeds answers problem.NeedsOf.
+func (ecrError) RemedyNeeds() problem.Needs { return problem.Helm }
 
 // Error implements error.
 func (e ecrError) Error() string {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/cloud/acr"
 	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // CheckPodIdentity returns a *registry.LoginError if a login for a registry of ECR or ACR would come
@@ -22,6 +23,9 @@ func CheckPodIdentity(ctx context.Context, host string) error {
 }
 
 type noPodIdentityError struct{}
+
+// RemedyNeeds answers problem.NeedsOf.
+func (noPodIdentityError) RemedyNeeds() problem.Needs { return problem.Helm }
 
 // Error implements error.
 func (noPodIdentityError) Error() string {

@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Policy says whose ModelDistributions may use the roles of Shoal's Pods. "*" stands for all
@@ -62,8 +64,8 @@ func permit(allowed []string, namespace, setting string) error {
 	if slices.Contains(allowed, "*") || slices.Contains(allowed, namespace) {
 		return nil
 	}
-	return fmt.Errorf("the namespace %s may not use the hub's role: name a secret, "+
-		"or have the namespace added to the Helm value %s", namespace, setting)
+	return problem.New("the namespace %s may not use the hub's role", namespace).Advise(problem.Helm,
+		"name a secret, or have the namespace added to the Helm value %s", setting)
 }
 
 // Only returns the part of the policy that applies to a namespace. It names no other namespace.

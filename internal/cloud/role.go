@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoal-project/shoal/internal/cloud/acr"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Keys sign requests.
@@ -67,7 +68,7 @@ func (r *Role) Keys(ctx context.Context, u *url.URL) (Keys, error) {
 	case r.policy == nil:
 		return Keys{}, fmt.Errorf("%s: %w", r.chain.advice(), err)
 	}
-	return Keys{}, fmt.Errorf("%s: %w", podAdvice, err)
+	return Keys{}, problem.Needing(problem.Helm, fmt.Errorf("%s: %w", podAdvice, err))
 }
 
 // Forget drops a bearer token that a store has refused.
@@ -91,6 +92,7 @@ func (r *Role) permit(ctx context.Context, u *url.URL) error {
 	if own || r.policy.lists(u) {
 		return nil
 	}
-	return fmt.Errorf("the hub's role is only for the cloud's own endpoints: name a secret, or have "+
-		"%s://%s added to the Helm value hub.roles.endpoints (--role-endpoints)", u.Scheme, u.Host)
+	return problem.New("the hub's role is only for the cloud's own endpoints").Advise(problem.Helm,
+		"name a secret, or have %s://%s added to the Helm value hub.roles.endpoints (--role-endpoints)",
+		u.Scheme, u.Host)
 }

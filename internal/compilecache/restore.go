@@ -9,9 +9,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/internal/text/stuck"
 )
 
@@ -39,10 +41,17 @@ type Choice struct {
 	Use     string   `json:"use,omitempty"`
 	Bytes   int64    `json:"bytes,omitempty"`
 	Folders []string `json:"folders,omitempty"`
-	// Skip is why none fits.
-	Skip string `json:"skip,omitempty"`
+	// Skip is why none fits. Reason and Needs are those of that problem.
+	Skip   string        `json:"skip,omitempty"`
+	Reason string        `json:"reason,omitempty"`
+	Needs  problem.Needs `json:"needs,omitempty"`
 	// Hardware describes the Pod's node. A user who may not read nodes needs it to save a cache.
 	Hardware map[string]string `json:"hardware,omitzero"`
+}
+
+// SkipFor returns the Choice of no cache.
+func SkipFor(err error) Choice {
+	return Choice{Skip: err.Error(), Reason: problem.ReasonOf(err), Needs: problem.NeedsOf(err)}
 }
 
 // ParseChoice reads the result of Choice.String. It reports whether something is decided.
@@ -59,7 +68,22 @@ func (c Choice) String() string {
 	return string(text)
 }
 
-// Restore gives a Pod its copy of a cache, and returns a sentence about the result. It never fails: the Pod then starts
+// Failure is why a Pod has not got its cache. It is the last line of that result of Restore, as JSON.
+type Failure struct {
+	Needs problem.Needs `json:"needs"`
+}
+
+// ParseResult splits a result of Restore. The Failure is nil if the cache was restored.
+func ParseResult(result string) (sentence string, failure *Failure) {
+	result = strings.TrimSpace(result)
+	sentence, last, _ := strings.CutLast(result, "\n")
+	if json.Unmarshal([]byte(last), &failure) != nil {
+		return result, nil
+	}
+	return sentence, failure
+}
+
+// Restore gives a Pod its copy of a cache, and returns a result for ParseResult. It never fails: the Pod then starts
 // without the cache. When a Pod's init containers run again, it keeps what the engine has added.
 // folders are those for which the Pod has mounts.
 func Restore(ctx context.Context, root string, folders []string) string {
@@ -69,7 +93,8 @@ func Restore(ctx context.Context, root string, folders []string) string {
 	}
 	result, err := restore(ctx, root, folders)
 	if err != nil {
-		result = fmt.Sprintf("%s%.700s", Skipped, err)
+		failure, _ := json.Marshal(Failure{problem.NeedsOf(err)}) // a number cannot fail
+		result = fmt.Sprintf("%s%.700s\n%s", Skipped, err, failure)
 	}
 	_ = os.WriteFile(done, []byte(result), 0o644) // without it, a second run only repeats the work
 	return result
@@ -97,7 +122,8 @@ func restore(ctx context.Context, root string, folders []string) (string, error)
 	defer archive.Close()
 	size, err := replace(filepath.Join(root, CopyDir), archive, choice.Folders, choice.Bytes)
 	if err != nil {
-		return "", fmt.Errorf("%s cannot be unpacked: %w. If the node's disk has room, save a new version", choice.Use, err)
+		return "", problem.Needing(problem.Nodes|problem.Models, fmt.Errorf(
+			"%s cannot be unpacked: %w. If the node's disk has room, save a new version", choice.Use, err))
 	}
 	return fmt.Sprintf("%s%s (%s)", Restored, choice.Use, size), nil
 }
@@ -111,7 +137,8 @@ func awaitChoice(ctx context.Context, file string) (Choice, error) {
 			return choice, nil
 		}
 		if retry.Sleep(ctx, 50*time.Millisecond) != nil {
-			return Choice{}, fmt.Errorf("within %s, Shoal's controller has not said which one fits. Run: shoal doctor", choiceWait)
+			return Choice{}, problem.Needing(problem.Doctor, fmt.Errorf(
+				"within %s, Shoal's controller has not said which one fits. Run: shoal doctor", choiceWait))
 		}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 
 	"github.com/opencontainers/go-digest"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
@@ -14,6 +13,7 @@ import (
 	"oras.land/oras-go/v2/errdef"
 
 	"github.com/shoal-project/shoal/internal/oci/registry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // A note is a tagged manifest with a short text. It lists no layer of a model, so a forgotten note
@@ -91,8 +91,8 @@ func CheckPrivate(ctx context.Context, repo, anonymous *registry.Repository, tag
 	case registry.Refused(err):
 		err = nil
 	case err == nil:
-		err = fmt.Errorf("the model is not public, and everybody could read it in %s: "+
-			"let the registry of Shoal's chart value byName.registry require a login", repo.Name())
+		err = problem.New("the model is not public, and everybody could read it in %s", repo.Name()).
+			Advise(problem.Helm, "let the registry of Shoal's chart value byName.registry require a login")
 	}
 	_ = RemoveTag(ctx, repo, tag) // it names no layer. Whoever frees the model tries again, and reports it
 	return err

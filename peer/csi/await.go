@@ -1,6 +1,7 @@
 package csi
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/internal/text/stuck"
 )
 
@@ -44,7 +46,7 @@ func (d *Driver) awaitModel(ctx context.Context, id string, v Volume) (string, e
 		case ctx.Err() != nil:
 			return "", interrupted(ctx)
 		case refused == nil:
-			return "", status.Error(codes.Unavailable, progress.String(v.displayName()))
+			return "", status.Error(codes.Unavailable, progress.String(v.displayName())+whoActs(progress.Trouble))
 		}
 		d.noteAnswer(v, refused)
 		// The kubelet does not call NodeUnpublishVolume after FailedPrecondition. Also, the next try has to look the
@@ -55,9 +57,14 @@ func (d *Driver) awaitModel(ctx context.Context, id string, v Volume) (string, e
 		reason := stuck.CauseOf(refused, stuck.MountFailed).Reason
 		if d.rememberRefusal(id, reason) || !mayPass(v, reason) || !pauseForRetry(waiting) {
 			d.log.Warn("a Pod cannot have its model", "model", v.displayName(), "pod", v.Pod, "error", refused)
-			return "", status.Error(codes.FailedPrecondition, refused.Error())
+			return "", status.Error(codes.FailedPrecondition, refused.Error()+whoActs(refused))
 		}
 	}
+}
+
+// whoActs returns the end of an answer, which the kubelet turns into an Event of the Pod. err may be nil.
+func whoActs(err error) string {
+	return cmp.Or(problem.NeedsOf(err), stuck.Needs(problem.ReasonOf(err))).Note()
 }
 
 // withinCall returns a context that ends after `wait`, or earlier if the call needs its answer.

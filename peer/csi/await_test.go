@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/internal/text/stuck"
 )
 
@@ -81,7 +82,7 @@ func TestRepeatedRefusal(t *testing.T) {
 				reason string
 				want   time.Duration
 			}{{c.reason, 0}, {c.reason, c.want}, {stuck.DiskFails, 0}} {
-				f.refusal = &stuck.Error{Reason: call.reason, Err: errors.New("why")}
+				f.refusal = &problem.Problem{Reason: call.reason, Err: errors.New("why")}
 				took, err := callAsKubelet(t, d, req)
 				if took != call.want || status.Code(err) != codes.FailedPrecondition || len(f.volumes) > 0 {
 					t.Errorf("%+v, call %d: %v after %v, with the volumes %v", c, i, err, took, f.volumes)

@@ -169,8 +169,7 @@ func (d *Driver) Run(ctx context.Context) error {
 			call, cancel := context.WithCancel(call)
 			defer cancel()
 			defer context.AfterFunc(ctx, cancel)() // a call that waits for a model ends, and the kubelet repeats it
-			reply, err := answer(call, req)
-			return reply, withWhoActs(err)
+			return answer(call, req)
 		}),
 	)
 	csi.RegisterIdentityServer(server, d)

@@ -66,7 +66,7 @@ func (d *Driver) publishSelection(ctx context.Context, v Volume) error {
 		if ctx.Err() == nil {
 			d.noteAnswer(v, err)
 		}
-		return status.Error(codes.Unavailable, err.Error())
+		return status.Error(codes.Unavailable, err.Error()+whoActs(err))
 	}
 	d.noteAnswer(v, nil)
 	d.log.Info("models are mounted by their labels", "selector", v.Selection.Selector, "pod", v.Pod, "path", v.Target)

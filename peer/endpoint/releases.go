@@ -217,6 +217,17 @@ type Problem struct {
 	Message string // says what to do
 	// Since and Before limit the problem to some versions of containerd, such as "2.1" or "2.4.4". "" means no limit.
 	Since, Before string
+	// folders limits it to some registries. It has the names of their folders, separated by slashes.
+	folders string
+}
+
+// Bypasses reports whether containerd pulls from a registry without the peer. A problem that only
+// some versions of containerd have does not count, because the peer does not know the version.
+func (p Problem) Bypasses(registry string) bool {
+	isNamed := slices.ContainsFunc(strings.Split(p.folders, "/"), func(name string) bool {
+		return slices.Contains(folderNames(registry), name)
+	})
+	return p.Since+p.Before == "" && (p.folders == "" || isNamed)
 }
 
 // The reasons of problems.

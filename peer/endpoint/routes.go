@@ -238,6 +238,10 @@ func (rs *Routes) review(now time.Time) []Problem {
 		return nil
 	}
 	const shown = 3 // an Event has at most 1024 bytes
-	return []Problem{{Reason: ReasonToken, Message: fmt.Sprintf("containerd pulls private images of %s without Shoal, "+
-		"because it gets no token for the peer. %s", strings.Join(names[:min(shown, len(names))], ", "), rs.registries[names[0]].remedy)}}
+	return []Problem{{
+		Reason: ReasonToken, folders: strings.Join(names, "/"),
+		Message: fmt.Sprintf("containerd pulls private images of %s without Shoal, because it gets no "+
+			"token for the peer. %s",
+			strings.Join(names[:min(shown, len(names))], ", "), rs.registries[names[0]].remedy),
+	}}
 }

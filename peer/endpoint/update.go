@@ -19,10 +19,11 @@ type update struct {
 	previous map[string]string
 	routes   map[string]string // see Routes.addresses
 
-	texts     map[string]string // the same for this pass
-	wanted    map[string]bool   // the files that should have a block
-	failed    []error           // what could not be read or written
-	leftAlone []string          // why registries have no block
+	texts       map[string]string // the same for this pass
+	wanted      map[string]bool   // the files that should have a block
+	failed      []error           // what could not be read or written
+	leftAlone   []string          // why registries have no block
+	leftFolders []string          // the names of these folders
 }
 
 // run brings the blocks in the folders of config_path up to date, in containerd's order.
@@ -59,6 +60,7 @@ func (u *update) addBlocks(last Hosts, lists [][]folder) {
 	p := place(lists, u.Registries)
 	for _, f := range p.redirected {
 		u.leftAlone = append(u.leftAlone, fmt.Sprintf("%s sends pulls to %s", f.path(), f.redirect()))
+		u.leftFolders = append(u.leftFolders, f.name)
 	}
 	folders := p.existing
 	for _, name := range p.created {
@@ -80,6 +82,7 @@ func (u *update) addBlocks(last Hosts, lists [][]folder) {
 		addresses := u.addresses(f, routes[f.dir()])
 		if _, err := f.withBlock(addresses, u.Identity); err != nil {
 			u.leftAlone = append(u.leftAlone, err.Error())
+			u.leftFolders = append(u.leftFolders, f.name)
 			continue
 		}
 		u.wanted[f.file] = true
@@ -142,8 +145,11 @@ func (u *update) problems() []Problem {
 		if more := len(u.leftAlone) - shown; more > 0 {
 			list += fmt.Sprintf("; and %d more", more)
 		}
-		problems = append(problems, Problem{Reason: ReasonRegistry, Message: "containerd pulls from some registries without Shoal: " +
-			list + ". To choose the registries that use Shoal, list them in peer.containerd.registries (--containerd-registry)"})
+		problems = append(problems, Problem{
+			Reason: ReasonRegistry, folders: strings.Join(u.leftFolders, "/"),
+			Message: "containerd pulls from some registries without Shoal: " + list + ". To choose the " +
+				"registries that use Shoal, list them in peer.containerd.registries (--containerd-registry)",
+		})
 	}
 	return problems
 }

@@ -1,5 +1,7 @@
 package wire
 
+import "github.com/shoal-project/shoal/internal/text/problem"
+
 // MaxImages is how many container images a node fetches ahead and reports. At most MaxPodImages of
 // them are for Pods that wait.
 const MaxImages, MaxPodImages = 48, 24
@@ -13,6 +15,8 @@ type ImageProgress struct {
 	State     ImageState `json:"state"`
 	// Message is the cause of ImageFailed, with the remedy.
 	Message string `json:"message,omitempty"`
+	// Needs are the rights for that remedy.
+	Needs problem.Needs `json:"needs,omitempty"`
 }
 
 // ImageState says where a container image is on a node.

@@ -3,6 +3,8 @@ package wire
 import (
 	"strings"
 	"time"
+
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Progress is a report from one node or mirror. The tracker forgets it after two minutes.
@@ -89,6 +91,8 @@ type ModelProgress struct {
 type Problem struct {
 	Reason  string `json:"reason"`  // one word, such as ContainerdConfig
 	Message string `json:"message"` // says what to do
+	// Needs are the rights for that remedy. They are set together with Pods.
+	Needs problem.Needs `json:"needs,omitempty"`
 	// ContainerdBefore is set if only versions of containerd before this one have the problem, such as "2.2".
 	ContainerdBefore string `json:"containerdBefore,omitempty"`
 	// ContainerdSince is set if only this version of containerd and later ones have the problem, such as "2.1".

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // admittedAnnotation repeats the annotation for which a Pod got its volumes. The chart's webhook.yaml compares the two,
@@ -38,7 +39,7 @@ func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace st
 		if c.cfg.Enforce && modeluse.Missed(pod) {
 			return nil, off
 		}
-		return []string{off.Error()}, nil
+		return []string{problem.ForTenant(off)}, nil
 	}
 	rules := c.cfg.admissionIn(namespace)
 	modeluse.RecordWeights(pod, c.cfg.Weights)
@@ -125,7 +126,7 @@ func (c *Controller) checkWorkload(ctx context.Context, request admission.Reques
 	}
 	warnings, err = c.AdmitPod(ctx, pod, request.Namespace)
 	if _, before := readWorkload(request.OldObject.Raw); err != nil && before.Annotations[modeluse.Annotation] == text {
-		return []string{err.Error()}, nil
+		return []string{problem.ForTenant(err)}, nil
 	}
 	return warnings, err
 }

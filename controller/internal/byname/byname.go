@@ -140,7 +140,7 @@ func (c *Controller) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.
 		pauses = append(pauses, retryAfter)
 		for i := range in.pods {
 			if pod := &in.pods[i]; slices.Contains(claimsOf(pod), name) {
-				todo.notes = append(todo.notes, note{pod, reasonFailed, describeWriteError(in.name, name, err)})
+				todo.notes = append(todo.notes, describeWriteError(pod, name, err))
 			}
 		}
 	}

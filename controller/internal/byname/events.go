@@ -15,9 +15,8 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/text/tenant"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Reasons of the Events of Pods. All but the first two are warnings.
@@ -39,6 +38,12 @@ const missedAdvice = " is not mounted: Shoal did not see the annotation when the
 type note struct {
 	pod             *corev1.Pod
 	reason, message string
+	needs           problem.Needs // for the remedies in message
+}
+
+// noteOf returns the note that tells a Pod of an error.
+func noteOf(pod *corev1.Pod, reason string, err error) note {
+	return note{pod, reason, err.Error(), problem.NeedsOf(err)}
 }
 
 // failure returns the first condition of md's current spec that needs a person, or nil.
@@ -61,7 +66,7 @@ func (r *request) describe(md *v1alpha1.ModelDistribution, enlarge string) note 
 	if apimeta.IsStatusConditionTrue(md.Status.Conditions, v1alpha1.ConditionReady) {
 		return note{}
 	}
-	explain := ". " + tenant.SeeModel(md.Namespace, md.Name)
+	explain := ". " + problem.SeeModel(md.Namespace, md.Name)
 	failed := failure(md)
 	if failed == nil {
 		progress := ""
@@ -74,22 +79,21 @@ func (r *request) describe(md *v1alpha1.ModelDistribution, enlarge string) note 
 		}
 		return note{reason: reasonPreparing, message: r.Address() + " is on its way to this cluster" + progress + explain}
 	}
-	cause, needsLogin := strings.CutSuffix(failed.Message, sources.LoginAdvice)
+	reason, needs := conditions.ProblemOf(md)
+	needs |= conditions.Needs(failed.Reason)
 	advice := ""
 	switch {
-	case enlarge != "" && strings.Contains(failed.Message, builtin.SizeValue):
-		advice = ". To make room, run `" + enlarge + "`"
+	case enlarge != "" && reason == builtin.ReasonFull:
+		advice, needs = ". To make room, run `"+enlarge+"`", needs|problem.Helm
 	case failed.Type != v1alpha1.ConditionSourceResolved, failed.Reason == conditions.ReasonNeedsRefresh:
 	case r.Secret != "":
 		advice = fmt.Sprintf(". The Pod %s names the Secret %s", r.secretOf, r.Secret)
-	case needsLogin:
-		advice = sources.LoginAdvice
 	}
 	// The Event has to keep its end, and shoal explain shows the whole cause.
 	advice += explain
-	advice += tenant.WhoActs(failed.Message + advice)
-	cause = conditions.Truncate(cause, max(conditions.MaxMessageBytes-len(advice), shortestCause))
-	return note{reason: reasonFailed, message: cause + advice}
+	room := max(conditions.MaxMessageBytes-len(advice)-len(needs.Note()), shortestCause)
+	message := conditions.Truncate(failed.Message, room) + advice
+	return note{reason: reasonFailed, message: message, needs: needs}
 }
 
 // delayOf returns the queue or the limit of the source that holds md up, or "".
@@ -104,12 +108,16 @@ func delayOf(md *v1alpha1.ModelDistribution) string {
 // shortestCause is how many bytes of a failure an Event has at least.
 const shortestCause = 200
 
-// describeWriteError returns what Pods hear if their ModelDistribution cannot be written.
-func describeWriteError(namespace, name string, err error) string {
-	if tenant.IsDenied(namespace, err) {
-		return fmt.Sprintf("Shoal may not write the ModelDistribution %s. %s", name, tenant.Restore("RoleBinding", "shoal-by-name"))
+// describeWriteError returns what a Pod hears if its ModelDistribution cannot be written.
+func describeWriteError(pod *corev1.Pod, name string, err error) note {
+	n := note{pod: pod, reason: reasonFailed}
+	n.message = fmt.Sprintf("Shoal cannot write the ModelDistribution %s: %v", name, err)
+	if problem.IsDenied(pod.Namespace, err) {
+		remedy := problem.Restore("RoleBinding", "shoal-by-name")
+		n.message = fmt.Sprintf("Shoal may not write the ModelDistribution %s. %s", name, remedy)
+		n.needs = problem.Helm
 	}
-	return fmt.Sprintf("Shoal cannot write the ModelDistribution %s: %v", name, err)
+	return n
 }
 
 const (
@@ -157,7 +165,9 @@ func (e *podEvents) record(notes []note, now time.Time) (unfinished bool) {
 		if n.reason == reasonPreparing || n.reason == reasonLeftOut {
 			kind = corev1.EventTypeNormal
 		}
-		conditions.RecordPodEvent(e.recorder, n.pod, conditions.PodEvent{Type: kind, Reason: n.reason, Action: key.action, Message: n.message})
+		conditions.RecordPodEvent(e.recorder, n.pod, conditions.PodEvent{
+			Type: kind, Reason: n.reason, Action: key.action, Message: n.message, Needs: n.needs,
+		})
 		e.told[key], e.sent = now, e.sent+1
 	}
 	return false

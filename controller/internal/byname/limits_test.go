@@ -47,8 +47,9 @@ func TestFullRegistry(t *testing.T) {
 	n.models[0].Status.NeededBytes, n.registry = 90*units.GiB, registry{volume: 100 * units.GiB, stored: 20 * units.GiB}
 	n.settle(0, 1, "ModelPreparing")
 	n.models[0].Status.Conditions = []metav1.Condition{
-		{Type: v1alpha1.ConditionPackaged, Status: "False", Reason: "RegistryFailed", Message: "raise the Helm value registry.storage.size"},
+		{Type: v1alpha1.ConditionPackaged, Status: "False", Reason: "Failed", Message: "it does not fit"},
 	}
+	n.models[0].Status.Problem = &v1alpha1.ProblemStatus{Reason: "RegistryFull"}
 	n.settle(0, 1, "ModelFailed", "--set registry.storage.size=270Gi`")
 }
 

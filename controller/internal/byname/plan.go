@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 func isOwn(md *v1alpha1.ModelDistribution) bool {
@@ -151,15 +152,15 @@ func (p *planner) modelsOf(pod *corev1.Pod) (provided []modeluse.Model) {
 	}
 	models, err := modeluse.OfPod(pod.Annotations)
 	if err = cmp.Or(p.checkNamespace(p.in.name), err); err != nil {
-		p.notes = append(p.notes, note{pod, reasonRefused, err.Error()})
+		p.notes = append(p.notes, noteOf(pod, reasonRefused, err))
 		return nil
 	}
 	for _, m := range models {
 		switch err := p.checkModel(p.in.name, m); {
 		case err != nil:
-			p.notes = append(p.notes, note{pod, reasonRefused, err.Error()})
+			p.notes = append(p.notes, noteOf(pod, reasonRefused, err))
 		case !slices.Contains(claimsOf(pod), m.ClaimName()):
-			p.notes = append(p.notes, note{pod, reasonMissed, m.Address() + missedAdvice})
+			p.notes = append(p.notes, note{pod, reasonMissed, m.Address() + missedAdvice, problem.OwnPods})
 		default:
 			provided = append(provided, m)
 		}
@@ -180,7 +181,7 @@ func (p *planner) serve(r *request) note {
 	}
 	switch err := p.checkName(r.Model, md, claim); {
 	case err != nil:
-		return note{reason: reasonNameTaken, message: err.Error() + ", and create the Pod again"}
+		return note{reason: reasonNameTaken, message: err.Error() + ", and create the Pod again", needs: problem.NeedsOf(err)}
 	case md == nil:
 		return p.add(r)
 	case !isOwn(md):
@@ -253,12 +254,21 @@ func (p *planner) count(r *request, md *v1alpha1.ModelDistribution) (refusal not
 		p.counted = wanted
 		return note{}, true
 	}
-	problem := fmt.Sprintf("%s has to wait: this namespace may have only %s. ", r.Address(), conditions.Count(p.MaxModels, "model", "models"))
-	advice := removesUnused
-	if !p.makeRoom(wanted, p.countFits) {
-		advice = p.keptModels() + "End Pods with other models, or run `" + p.helmCommand(wanted, 0) + "`"
+	what := fmt.Sprintf("%s has to wait: this namespace may have only %s. ", r.Address(), conditions.Count(p.MaxModels, "model", "models"))
+	if p.makeRoom(wanted, p.countFits) {
+		return note{reason: reasonLimit, message: what + removesUnused}, false
 	}
-	return note{reason: reasonLimit, message: problem + advice}, false
+	advice := "End Pods with other models, or run `" + p.helmCommand(wanted, 0) + "`"
+	return p.overLimit(what, advice, problem.Helm), false
+}
+
+// overLimit returns the note for a model that waits until a person makes room.
+func (p *planner) overLimit(what, advice string, needs problem.Needs) note {
+	kept := p.keptModels()
+	if kept != "" {
+		needs |= problem.Models
+	}
+	return note{reason: reasonLimit, message: what + kept + advice, needs: needs}
 }
 
 const removesUnused = "Shoal removes unused models within a minute"
@@ -272,14 +282,15 @@ func (p *planner) grant(r *request, md *v1alpha1.ModelDistribution) note {
 		md.Spec.MaxBytes, p.counted = new(grown.bytes), wanted
 		return note{}
 	}
-	problem := fmt.Sprintf("%s has %s, and this namespace may have only %s. ", r.Address(), size(grown.bytes), size(p.MaxBytes))
+	what := fmt.Sprintf("%s has %s, and this namespace may have only %s. ", r.Address(), size(grown.bytes), size(p.MaxBytes))
 	if _, total := wanted.usage(); grown.bytes <= p.MaxBytes {
-		problem = fmt.Sprintf("%s has %s, and only %s of this namespace's %s are free. ",
+		what = fmt.Sprintf("%s has %s, and only %s of this namespace's %s are free. ",
 			r.Address(), size(grown.bytes), size(max(p.MaxBytes-total+grown.bytes, 0)), size(p.MaxBytes))
 	}
 	if p.makeRoom(wanted, p.bytesFit) {
-		return note{reason: reasonLimit, message: problem + removesUnused}
+		return note{reason: reasonLimit, message: what + removesUnused}
 	}
-	return note{reason: reasonLimit, message: fmt.Sprintf("%sTo make room, run `%s`. %s. %s",
-		problem+p.keptModels(), p.helmCommand(wanted, grown.bytes), p.diskAdvice(grown.bytes), smallerChoice(md.Status.Warnings))}
+	advice := fmt.Sprintf("To make room, run `%s`. %s. %s",
+		p.helmCommand(wanted, grown.bytes), p.diskAdvice(grown.bytes), smallerChoice(md.Status.Warnings))
+	return p.overLimit(what, advice, problem.Helm|problem.Doctor)
 }

@@ -229,7 +229,7 @@ func TestEachPodHearsOnce(t *testing.T) {
 		var notes []note
 		for k := range 60 {
 			pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: types.UID(fmt.Sprint(k))}}
-			notes = append(notes, note{pod, reasonFailed, fmt.Sprintf("it is gated (request %d)", i)})
+			notes = append(notes, noteOf(pod, reasonFailed, fmt.Errorf("it is gated (request %d)", i)))
 		}
 		if unfinished := podEvents.record(notes, began.Add(c.after)); unfinished != c.unfinished || len(recorder.Events) != c.events {
 			t.Errorf("%d Events, unfinished: %t; want %+v", len(recorder.Events), unfinished, c)

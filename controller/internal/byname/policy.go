@@ -17,6 +17,7 @@ import (
 	"github.com/shoal-project/shoal/internal/fleetregistry"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/oci/signature"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Policy is what the operator allows Pods to ask for. The zero value allows nothing.
@@ -74,13 +75,15 @@ type Config struct {
 
 // checkNamespace returns an error unless the Pods of a namespace may ask for models. The chart has the same rule.
 func (c *Config) checkNamespace(name string) error {
-	const unserved = "this cluster does not serve the annotation " + modeluse.Annotation + " in the namespace %s: %s"
+	unserved := problem.New("this cluster does not serve the annotation %s in the namespace %s",
+		modeluse.Annotation, name)
 	isAmongAll := slices.Contains(c.Namespaces, "*") && !strings.HasPrefix(name, "kube-")
 	switch {
 	case name == c.Namespace || name == metav1.NamespaceSystem || name == corev1.NamespaceNodeLease:
-		return fmt.Errorf(unserved, name, "use another one")
+		return unserved.Advise(problem.Tenant, "use another one")
 	case !isAmongAll && !slices.Contains(c.Namespaces, name):
-		return fmt.Errorf(unserved, name, "add the namespace to Shoal's chart value byName.namespaces, and create the Pod again")
+		return unserved.Advise(problem.Helm,
+			"add the namespace to Shoal's chart value byName.namespaces, and create the Pod again")
 	}
 	return nil
 }
@@ -103,12 +106,14 @@ func (c *Config) checkModel(namespace string, m modeluse.Model) error {
 	case isBuiltIn(m) && !c.allows(namespace, m):
 		return fmt.Errorf("%s is not an image of this namespace: name one that begins with oci://%s/%s/", m.Address(), builtin.Host, namespace)
 	case !c.allows(namespace, m):
-		return fmt.Errorf("%s is not allowed: choose a model that matches %q, or add it to Shoal's chart value byName.models",
-			m.Address(), c.Models)
+		return problem.New("%s is not allowed", m.Address()).Advise(problem.Helm,
+			"choose a model that matches %q, or add it to Shoal's chart value byName.models", c.Models)
 	case m.Endpoint != "" && !isEndpoint(c.mirrors()[m.Kind]) && !slices.ContainsFunc(c.Endpoints, isEndpoint):
-		return fmt.Errorf("%s: the endpoint %s is not allowed: add it to Shoal's chart value byName.endpoints", m.Address(), m.Endpoint)
+		return problem.New("%s: the endpoint %s is not allowed", m.Address(), m.Endpoint).
+			Advise(problem.Helm, "add it to Shoal's chart value byName.endpoints")
 	case !c.Roles && triesRole(m) && c.HubRoles.Permit(namespace) == nil:
-		return fmt.Errorf("%s would be read with Shoal's cloud role: add secret=NAME, or set Shoal's chart value byName.roles", m.Address())
+		return problem.New("%s would be read with Shoal's cloud role", m.Address()).
+			Advise(problem.Helm, "add secret=NAME, or set Shoal's chart value byName.roles")
 	}
 	return nil
 }
@@ -161,9 +166,10 @@ func (c *Config) followRegistry(md *v1alpha1.ModelDistribution) {
 
 // checkName returns an error if the objects with the name of m's claim would show other files. Both may be nil.
 func (c *Config) checkName(m modeluse.Model, md *v1alpha1.ModelDistribution, claim *corev1.PersistentVolumeClaim) error {
-	const taken = "%s needs the name %s, which a %s with other content has: delete that object"
+	const taken = "%s needs the name %s, which a %s with other content has"
 	if claim != nil && !isOwnClaim(claim) {
-		return fmt.Errorf(taken, m.Address(), claim.Name, "PersistentVolumeClaim")
+		return problem.New(taken, m.Address(), claim.Name, "PersistentVolumeClaim").
+			Advise(problem.Tenant, "delete that object")
 	}
 	if md == nil {
 		return nil
@@ -171,7 +177,8 @@ func (c *Config) checkName(m modeluse.Model, md *v1alpha1.ModelDistribution, cla
 	want, got := c.specOf(m), md.Spec.Targets.Clusters
 	if sources.Identity(&md.Spec.ModelSource) != sources.Identity(&want.ModelSource) || got == nil ||
 		got.HuggingFaceName != want.Targets.Clusters.HuggingFaceName || got.ModelScopeName != want.Targets.Clusters.ModelScopeName {
-		return fmt.Errorf(taken, m.Address(), md.Name, "ModelDistribution")
+		return problem.New(taken, m.Address(), md.Name, "ModelDistribution").
+			Advise(problem.Models, "delete that object")
 	}
 	return nil
 }

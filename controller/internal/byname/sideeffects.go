@@ -23,7 +23,7 @@ func (p *planner) repeatAdmission() {
 // tell warns a Pod once, and again as long as it is not Ready.
 func (p *planner) tell(pod *corev1.Pod, message string) {
 	if p.isNewOrStuck(pod) {
-		p.notes = append(p.notes, note{pod, reasonWarning, message})
+		p.notes = append(p.notes, note{pod: pod, reason: reasonWarning, message: message})
 	}
 }
 

@@ -3,14 +3,13 @@ package byname
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/text/tenant"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // warn passes the warnings of the packing on to the Pods that are not Ready.
@@ -30,7 +29,7 @@ func (p *planner) warn(requests []*request) {
 				messages[key] = p.warningsFor(pod)
 			}
 			for _, message := range messages[key] {
-				p.notes = append(p.notes, note{pod, reasonWarning, message})
+				p.notes = append(p.notes, note{pod: pod, reason: reasonWarning, message: message})
 			}
 			told[pod] = true
 		}
@@ -47,7 +46,7 @@ func (p *planner) tellLeftOut(requests []*request) {
 		message := r.Address() + ": " + md.Status.LeftOut
 		for _, pod := range r.pods {
 			if p.isNewOrStuck(pod) {
-				p.notes = append(p.notes, note{pod, reasonLeftOut, message})
+				p.notes = append(p.notes, note{pod: pod, reason: reasonLeftOut, message: message})
 			}
 		}
 	}
@@ -80,8 +79,8 @@ func (p *planner) warningsFor(pod *corev1.Pod) (messages []string) {
 			case a.Words != "":
 				remedy = p.remedy("To save space, change the annotation to", a, apply(a, corrected, i))
 			}
-			problem := m.Address() + ": " + a.Problem
-			messages = append(messages, conditions.Truncate(problem, conditions.MaxMessageBytes-len(remedy))+remedy)
+			what := m.Address() + ": " + a.Problem
+			messages = append(messages, conditions.Truncate(what, conditions.MaxMessageBytes-len(remedy))+remedy)
 		}
 	}
 	return messages
@@ -114,8 +113,8 @@ func (p *planner) remedy(advice string, a modeluse.Advice, models []modeluse.Mod
 	const longest = conditions.MaxMessageBytes * 3 / 4
 	if i := slices.IndexFunc(models, func(m modeluse.Model) bool { return !p.allows(p.in.name, m) }); i >= 0 {
 		// Users copy the end of the message, so the note comes here.
-		text = tenant.WithWhoActs(". Shoal's chart value byName.models has to allow " + models[i].Address())
-		text = strings.TrimSuffix(text, ".)") + ")" // the next sentence brings the full stop
+		text = fmt.Sprintf(". Shoal's chart value byName.models has to allow %s (%s)",
+			models[i].Address(), problem.Helm.Who())
 	}
 	if whole := fmt.Sprintf("%s. %s: %s", text, advice, modeluse.Text(models)); len(whole) <= longest {
 		return whole

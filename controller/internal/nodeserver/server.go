@@ -147,7 +147,7 @@ func (s *Server) askMembers(ctx context.Context) []nodeview.Cluster {
 	for i, other := range others {
 		group.Go(func() error {
 			if m, err := s.member(other); err != nil {
-				all[i] = unknown(other.Name, err)
+				all[i] = unknown(err)
 			} else {
 				all[i] = await(ctx, m.nodes)
 			}
@@ -185,9 +185,9 @@ func (s *Server) member(c clusters.Cluster) (*member, error) {
 }
 
 // unknown returns a member that the hub cannot ask. Its Error lacks the name, which readers put before it.
-func unknown(name string, err error) nodeview.Cluster {
+func unknown(err error) nodeview.Cluster {
 	if errors.Is(err, clusters.ErrIndirect) {
 		return nodeview.Cluster{Indirect: true, Error: "the hub's engine carries only counts: for the nodes, give --context of this cluster"}
 	}
-	return nodeview.Cluster{Error: strings.TrimPrefix(err.Error(), "cluster "+name+": ")}
+	return nodeview.Cluster{Error: clusters.WithoutName(err)}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/compilecache"
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
-	"github.com/shoal-project/shoal/internal/text/tenant"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // maxVersions is how many versions a node fetches for a Pod: one for each type of GPU.
@@ -58,7 +58,7 @@ func (o offer) check(version *shoalv1alpha1.ModelReplica, pod *corev1.Pod, c *co
 func (o offer) engineOf(version *shoalv1alpha1.ModelReplica, pod *corev1.Pod) (int, error) {
 	if !apimeta.IsStatusConditionTrue(version.Status.Conditions, shoalv1alpha1.ConditionImageReadable) {
 		namespace, name, _ := strings.Cut(version.Name, ".")
-		return 0, errors.New("this cluster cannot read it. " + tenant.SeeModel(namespace, name))
+		return 0, errors.New("this cluster cannot read it. " + problem.SeeModel(namespace, name))
 	}
 	repository, _, _ := strings.Cut(version.Spec.CompileCache.Image, ":")
 	closest := errors.New("the Pod has no container")
@@ -89,7 +89,7 @@ func (o offer) prepare(pod *corev1.Pod, restorer cacheuse.Restorer) error {
 		}
 		first = cmp.Or(first, misfit(version, err))
 	}
-	return cmp.Or(first, fmt.Errorf("its namespace has none called %.70q. When this Pod is ready, %s", o.name, cacheuse.SaveAdvice))
+	return cmp.Or(first, cacheuse.Misfit("its namespace has none called %.70q", o.name))
 }
 
 // alike returns a version, and the newest one for each other type of node. layout has the folders of them all.
@@ -132,7 +132,7 @@ func (o offer) choose(pod *corev1.Pod, hardware map[string]string) (_ compilecac
 		}
 		first = cmp.Or(first, misfit(version, err))
 	}
-	return compilecache.Choice{Skip: cmp.Or(first, fmt.Errorf("%.70s was deleted", prepared[0])).Error()}, imageID != ""
+	return compilecache.SkipFor(cmp.Or(first, fmt.Errorf("%.70s was deleted", prepared[0]))), imageID != ""
 }
 
 func misfit(version *shoalv1alpha1.ModelReplica, err error) error {

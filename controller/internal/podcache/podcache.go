@@ -9,7 +9,6 @@ package podcache
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -25,7 +24,7 @@ import (
 	"github.com/shoal-project/shoal/controller/scheduling"
 	"github.com/shoal-project/shoal/internal/compilecache"
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
-	"github.com/shoal-project/shoal/internal/text/tenant"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Config says which Pods get compile caches.
@@ -40,10 +39,20 @@ func (cfg Config) allows(namespace string) bool {
 	return slices.Contains(cfg.Namespaces, namespace) || slices.Contains(cfg.Namespaces, "*")
 }
 
-const (
-	notAllowed = "add its namespace to Shoal's chart value compileCaches.namespaces"
-	denied     = "Shoal may not change this Pod. "
-	missed     = "Shoal did not see the annotation when the Pod was created. If that happens again, run: shoal doctor"
+// Why a Pod gets no cache.
+var (
+	notAllowed = compilecache.Choice{
+		Skip: "add its namespace to Shoal's chart value compileCaches.namespaces", Needs: problem.Helm,
+	}
+	denied = compilecache.Choice{
+		Skip:  "Shoal may not change this Pod. " + problem.Restore("RoleBinding", "shoal-compile-caches"),
+		Needs: problem.Helm,
+	}
+	missed = compilecache.Choice{
+		Skip: "Shoal did not see the annotation when the Pod was created. " +
+			"If that happens again, run: shoal doctor",
+		Needs: problem.Doctor,
+	}
 )
 
 // Controller is the admission and the loop.
@@ -84,7 +93,7 @@ func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace st
 		return warnings, err
 	}
 	if !c.cfg.allows(namespace) {
-		return append(warnings, compilecache.Skipped+notAllowed), nil
+		return append(warnings, compilecache.Skipped+notAllowed.Skip+notAllowed.Needs.Note()), nil
 	}
 	delete(pod.Annotations, cacheuse.ChoiceAnnotation) // the Pod may be a copy of another one
 	if engine, _ := cacheuse.Injected(&pod.Spec); engine != nil {
@@ -95,7 +104,7 @@ func (c *Controller) AdmitPod(ctx context.Context, pod *corev1.Pod, namespace st
 		err = offer.prepare(pod, c.cfg.Restorer)
 	}
 	if err != nil {
-		pod.Annotations[cacheuse.ChoiceAnnotation] = compilecache.Choice{Skip: err.Error()}.String()
+		pod.Annotations[cacheuse.ChoiceAnnotation] = compilecache.SkipFor(err).String()
 	}
 	return warnings, nil
 }
@@ -114,7 +123,7 @@ func (c *Controller) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.
 		return ctrl.Result{}, client.IgnoreNotFound(err)
 	}
 	if !c.cfg.allows(pod.Namespace) {
-		c.tell(&pod, compilecache.Skipped+notAllowed)
+		c.tell(&pod, skipped(&pod, notAllowed))
 		return ctrl.Result{}, nil
 	}
 	choice, decided := compilecache.ParseChoice(pod.Annotations[cacheuse.ChoiceAnnotation])
@@ -122,15 +131,15 @@ func (c *Controller) Reconcile(ctx context.Context, request ctrl.Request) (ctrl.
 	if choice.Hardware == nil {
 		err = c.writeChoice(ctx, &pod, choice)
 	}
-	if tenant.IsDenied(pod.Namespace, err) {
-		c.tell(&pod, compilecache.Skipped+denied+tenant.Restore("RoleBinding", "shoal-compile-caches"))
+	if problem.IsDenied(pod.Namespace, err) {
+		c.tell(&pod, skipped(&pod, denied))
 	} else if engine, _ := cacheuse.Injected(&pod.Spec); engine == nil {
 		if !decided {
-			choice.Skip = missed
+			choice = missed
 		}
-		c.tell(&pod, compilecache.Skipped+choice.Skip)
+		c.tell(&pod, skipped(&pod, choice))
 	} else if ended := initStatus(&pod, cacheuse.RestoreContainer).State.Terminated; ended != nil && ended.Message != "" {
-		c.tell(&pod, ended.Message)
+		c.tell(&pod, outcome(&pod, choice, ended.Message))
 	}
 	return ctrl.Result{}, client.IgnoreNotFound(err)
 }
@@ -160,18 +169,41 @@ func (c *Controller) writeChoice(ctx context.Context, pod *corev1.Pod, choice co
 }
 
 // tell records a Pod's Event once. After a restart, it leaves out the Pods that have started long before.
-func (c *Controller) tell(pod *corev1.Pod, message string) {
+func (c *Controller) tell(pod *corev1.Pod, event conditions.PodEvent) {
 	key := client.ObjectKeyFromObject(pod)
 	isOld := pod.Status.StartTime != nil && c.started.Sub(pod.Status.StartTime.Time) > time.Hour
 	if c.told[key] == pod.UID || isOld {
 		return
 	}
 	c.told[key] = pod.UID
-	kind, reason := corev1.EventTypeWarning, "CacheSkipped"
-	if strings.HasPrefix(message, compilecache.Restored) {
-		kind, reason = corev1.EventTypeNormal, "CacheRestored"
+	event.Action = "Restore"
+	conditions.RecordPodEvent(c.events, pod, event)
+}
+
+// skipped returns the Event of a Pod for which the controller has chosen no cache.
+func skipped(pod *corev1.Pod, choice compilecache.Choice) conditions.PodEvent {
+	message, needs := compilecache.Skipped+choice.Skip, choice.Needs
+	if choice.Reason == cacheuse.ReasonMisfit {
+		command := "shoal cache save " + pod.Name + " --namespace " + pod.Namespace
+		message, needs = message+". When this Pod is ready, run `"+command+"`", needs|problem.Models
 	}
-	save := "run `shoal cache save " + pod.Name + " --namespace " + pod.Namespace + "`"
-	message = strings.Replace(message, cacheuse.SaveAdvice, save, 1)
-	conditions.RecordPodEvent(c.events, pod, conditions.PodEvent{Type: kind, Reason: reason, Action: "Restore", Message: message})
+	return warning(message, needs)
+}
+
+// outcome returns the Event of a Pod whose init container has ended with a result.
+func outcome(pod *corev1.Pod, choice compilecache.Choice, result string) conditions.PodEvent {
+	sentence, failure := compilecache.ParseResult(result)
+	switch {
+	case choice.Skip != "":
+		return skipped(pod, choice)
+	case failure != nil:
+		return warning(sentence, failure.Needs)
+	}
+	return conditions.PodEvent{Type: corev1.EventTypeNormal, Reason: "CacheRestored", Message: sentence}
+}
+
+func warning(message string, needs problem.Needs) conditions.PodEvent {
+	return conditions.PodEvent{
+		Type: corev1.EventTypeWarning, Reason: "CacheSkipped", Message: message, Needs: needs,
+	}
 }

@@ -93,9 +93,9 @@ func (r *reservations) fileOf(key reservationKey) string {
 	return path.Join(reservationsDir, fmt.Sprintf("%x.json", sha256.Sum256([]byte(key.repository+":"+key.tag))))
 }
 
-// noRoom returns the refusal for something that does not fit.
+// noRoom returns the refusal for something that does not fit. builtin.IsFull knows it by its status.
 func (s space) noRoom(what string) error {
-	return &refusal{http.StatusInsufficientStorage, "DENIED", what + builtin.NoRoomAdvice + s.advice() +
+	return &refusal{http.StatusInsufficientStorage, "DENIED", what + ": delete models, " + s.advice() +
 		", or name a registry in spec.targets.registries"}
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/distribution/distribution/v3/registry/storage/driver/filesystem"
 
-	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/builtin/bucketstore"
 	"github.com/shoal-project/shoal/internal/builtin/distributionapp"
 	"github.com/shoal-project/shoal/internal/disk/format"
@@ -40,7 +39,7 @@ func (s *Server) openVolume(ctx context.Context) (_ space, err error) {
 	}
 	s.app, err = distributionapp.NewWritingBehind(ctx, dir, s.layout.files)
 	return space{s.cfg.Room, "its disk is full", func() string {
-		return "raise the Helm value " + builtin.SizeValue +
+		return "raise the Helm value registry.storage.size" +
 			" (on the disk of a node, set registry.storage.className), lower registry.keepFree"
 	}}, err
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Error says why there are no temporary credentials, and what to do.
@@ -75,4 +77,12 @@ func (e *Error) advice() string {
 		return fmt.Sprintf("the OpenAPI fails or limits the rate (status %d); it is asked again", e.Status)
 	}
 	return fmt.Sprintf("the OpenAPI refuses with status %d; look the code up in the API's documentation", e.Status)
+}
+
+// RemedyNeeds answers problem.NeedsOf.
+func (e *Error) RemedyNeeds() problem.Needs {
+	if e.Identity == "" {
+		return problem.Helm
+	}
+	return 0
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 const (
@@ -150,10 +151,15 @@ func CheckModels(saved, now []string) error {
 }
 
 func differs(what, saved, now string) error {
-	return fmt.Errorf("it is for the %s %.250s, not %.250s. When this Pod is ready, "+SaveAdvice,
+	return Misfit("it is for the %s %.250s, not %.250s",
 		what, cmp.Or(saved, "(unknown)"), cmp.Or(now, "(unknown)"))
 }
 
-// SaveAdvice is the remedy for a Pod that no cache fits. A Pod may have no name during its admission, so its Event
-// completes the command.
-const SaveAdvice = "run shoal cache save for it"
+// ReasonMisfit is the problem of a Pod that no cache fits. Its remedy is to save the Pod's cache. A
+// Pod may have no name during its admission, so only its Event has that command.
+const ReasonMisfit = "NoCacheFits"
+
+// Misfit returns a problem with ReasonMisfit.
+func Misfit(format string, args ...any) error {
+	return &problem.Problem{Reason: ReasonMisfit, Err: fmt.Errorf(format, args...)}
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/compilecache"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // mountPoints are where a container has the Pod's copy. around are its own mounts that contain inVolumes.
@@ -68,7 +69,8 @@ func IsDotFolder(folder string) bool { return strings.HasPrefix(path.Base(folder
 
 func checkFolder(folder v1alpha1.CacheFolder) error {
 	if !strings.HasPrefix(folder.Path, folder.ClosedParent+"/") {
-		return fmt.Errorf("the folder %.200q is not below %.200q: save a new version", folder.Path, folder.ClosedParent+"/")
+		return problem.New("the folder %.200q is not below %.200q", folder.Path, folder.ClosedParent+"/").
+			Advise(problem.Models, "save a new version")
 	}
 	return cmp.Or(compilecache.CheckFolder(folder.Path), compilecache.CheckFolder(cmp.Or(folder.ClosedParent, folder.Path)))
 }

@@ -21,15 +21,15 @@ type Advice struct {
 }
 
 // ReadWarning splits a warning in the status of a ModelDistribution.
-func ReadWarning(text string) Advice {
-	needed, smaller := strings.LastIndex(text, addNeeded), strings.LastIndex(text, addSmaller)
+func ReadWarning(warning string) Advice {
+	needed, smaller := strings.LastIndex(warning, addNeeded), strings.LastIndex(warning, addSmaller)
 	switch {
 	case needed > smaller:
-		return Advice{Problem: text[:needed], Words: text[needed+len(addNeeded):], Needed: true}
+		return Advice{Problem: warning[:needed], Words: warning[needed+len(addNeeded):], Needed: true}
 	case smaller > needed:
-		return Advice{Problem: text[:smaller], Words: text[smaller+len(addSmaller):]}
+		return Advice{Problem: warning[:smaller], Words: warning[smaller+len(addSmaller):]}
 	}
-	return Advice{Problem: text}
+	return Advice{Problem: warning}
 }
 
 // Apply returns the entries after the advice for the one at index i. New entries come last, so that the others keep

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 const (
@@ -111,9 +113,13 @@ func (e Endpoint) admits(p *program, m Model, askers map[string]Model) bool {
 	case obstacle == "":
 		return true
 	case asksModelScope:
+		note := ""
+		if !e.Enabled {
+			note = problem.Helm.Note()
+		}
 		p.warn("may ask ModelScope for %s, because that library has no offline mode, and %s. It fails when the "+
 			"repository changes, or if files were left out: give its program $(%s) instead of the name, or pass "+
-			"local_files_only=True", asked.Name, obstacle, asked.Variable)
+			"local_files_only=True%s", asked.Name, obstacle, asked.Variable, note)
 	case m.Kind == HuggingFace && e.Enabled:
 		p.warn("asks Hugging Face itself, because %s. It fails when the branch of a listed model moves: "+
 			"give its program $(%s) instead of the name", obstacle, m.Variable)

@@ -53,7 +53,7 @@ func (r *Repository) OpenRangeWith(
 		// The first request is sent here, so that OpenRange returns the error if the blob is missing.
 		if err := reader.open(); err != nil {
 			_ = reader.Close()
-			return nil, r.Explain("read blob "+desc.Digest.String(), err)
+			return nil, r.explainRead(desc.Digest, err)
 		}
 	}
 	return reader, nil
@@ -164,13 +164,12 @@ func (b *blobReader) Read(p []byte) (int, error) {
 			b.at += int64(n)
 			return n, nil
 		}
-		op := "read blob " + b.desc.Digest.String()
 		switch {
 		case b.ctx.Err() != nil:
 		case StatusOf(err) != 0 || errors.Is(err, errWrongContent):
-			return 0, b.repo.Explain(op, err) // the transport has retried it, or that does not help
+			return 0, b.repo.explainRead(b.desc.Digest, err) // the transport has retried it, or that does not help
 		case attempt.Last():
-			return 0, b.repo.Explain(op, fmt.Errorf("gave up at byte %d after %d tries: %w", b.at, b.repo.retry.Tries, err))
+			return 0, b.repo.explainRead(b.desc.Digest, fmt.Errorf("gave up at byte %d after %d tries: %w", b.at, b.repo.retry.Tries, err))
 		default:
 			b.repo.WillRetry(attempt, err)
 		}

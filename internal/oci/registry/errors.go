@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/oci/pullapi"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Error says that a registry refused a request or failed, and what to do about it. It wraps oras-go's error
@@ -32,7 +33,10 @@ type Error struct {
 	// Status is the HTTP status of the answer, or 0 if there was none.
 	Status int
 	Err    error
+	// Reserving means that the request was that of Repository.Reserve.
+	Reserving bool
 
+	blob    digest.Digest // whose read has failed, or ""
 	help    Help
 	name    string // see Config.Name
 	mirror  bool   // the request went to a Shoal mirror
@@ -150,11 +154,11 @@ func (e *Error) advice() string {
 		return "the registry, or a proxy before it, takes no body of this size; raise its limit"
 	case e.Status >= 500:
 		return "the registry fails; look at its health and log, then try again"
-	case e.Status == http.StatusRequestedRangeNotSatisfiable && e.readBlob() != "":
-		return "the blob is shorter than the manifest says; if it is damaged, " + RepairAdvice(e.readBlob())
-	case e.BrokeOff() && e.readBlob() != "" && !e.mirror:
+	case e.Status == http.StatusRequestedRangeNotSatisfiable && e.blob != "":
+		return "the blob is shorter than the manifest says; if it is damaged, " + RepairAdvice(e.blob)
+	case e.BrokeOff() && e.blob != "" && !e.mirror:
 		return brokenOffAdvice + "; if it always stops at the same byte, the blob is missing or cut short: " +
-			RepairAdvice(e.readBlob())
+			RepairAdvice(e.blob)
 	case e.Status == 0:
 		return ConnectionAdvice(e.Err, e.help)
 	case !e.mirror && ClientCertAdvice(e.Err, e.help) != "":
@@ -164,17 +168,25 @@ func (e *Error) advice() string {
 	}
 }
 
+// RemedyNeeds returns the rights for the advice in the error's text.
+func (e *Error) RemedyNeeds() problem.Needs {
+	isOwn := e.help.Name != ""
+	switch {
+	case isOwn && e.Status == http.StatusInsufficientStorage:
+		return problem.Helm | problem.Models
+	case e.Status != 0 && e.Status < http.StatusInternalServerError:
+		return 0
+	case isOwn || e.mirror:
+		return problem.OwnPods
+	case e.Status != 0 || e.BrokeOff():
+		return problem.Registry
+	}
+	return 0
+}
+
 // BrokeOff reports whether the registry has begun its answer, and has ended it too early.
 func (e *Error) BrokeOff() bool {
 	return e.Status == 0 && wasAnswered(e.Err) && (errors.Is(e.Err, io.ErrUnexpectedEOF) || errors.Is(e.Err, errShortBody))
-}
-
-// readBlob returns the digest of the blob whose read has failed, or "" for other requests.
-func (e *Error) readBlob() digest.Digest {
-	if d, ok := strings.CutPrefix(e.Op, "read blob "); ok {
-		return digest.Digest(d)
-	}
-	return ""
 }
 
 // mirrorMessage returns the message in a mirror's answer. It says what is wrong, with which registry, and what to do.
@@ -203,6 +215,16 @@ func (e *Error) message() string {
 // Explain wraps an error of the registry client in an *Error. It returns err as it is if the caller's own context has
 // ended.
 func (r *Repository) Explain(op string, err error) error {
+	return r.explain(Error{Op: op}, err)
+}
+
+// explainRead is Explain for the read of a blob.
+func (r *Repository) explainRead(blob digest.Digest, err error) error {
+	return r.explain(Error{Op: "read blob " + blob.String(), blob: blob}, err)
+}
+
+// explain completes an Error that describes the request.
+func (r *Repository) explain(e Error, err error) error {
 	if err == nil || retry.Ended(err) {
 		return err
 	}
@@ -213,10 +235,9 @@ func (r *Repository) Explain(op string, err error) error {
 	if status == 0 && errors.Is(err, errWrongContent) {
 		return err
 	}
-	return &Error{
-		Registry: r.Reference.Registry, Repository: r.Reference.Repository, Op: op,
-		Status: status, Err: err, help: r.help, name: r.name, mirror: r.IsMirror(), outside: r.outside,
-	}
+	e.Registry, e.Repository, e.Status, e.Err = r.Reference.Registry, r.Reference.Repository, status, err
+	e.help, e.name, e.mirror, e.outside = r.help, r.name, r.IsMirror(), r.outside
+	return &e
 }
 
 // errWrongContent marks errors about the content of an answer. Asking again does not help.
@@ -264,10 +285,18 @@ func IsWrongContent(err error) bool { return errors.Is(err, errWrongContent) }
 // Reason returns the text of err for users who have no access to the region's mirrors: a mirror's message, without
 // the mirror's address. If no mirror was asked, it is the text of err.
 func Reason(err error) string {
+	if why, ok := MirrorReason(err); ok {
+		return why
+	}
+	return err.Error()
+}
+
+// MirrorReason returns the Reason of a mirror that has failed. ok is false for other errors.
+func MirrorReason(err error) (why string, ok bool) {
 	var silent, brokenOff bool
 	for _, e := range registryErrors(err) {
 		if message := e.mirrorMessage(); message != "" {
-			return message
+			return message, true
 		}
 		if e.mirror && e.Status == 0 {
 			silent, brokenOff = true, brokenOff || e.BrokeOff()
@@ -275,11 +304,11 @@ func Reason(err error) string {
 	}
 	switch {
 	case brokenOff:
-		return "the region's mirror begins to answer, and then stops"
+		return "the region's mirror begins to answer, and then stops", true
 	case silent:
-		return "the region's mirror does not answer"
+		return "the region's mirror does not answer", true
 	}
-	return err.Error()
+	return "", false
 }
 
 var _ model.RegistryError = (*Error)(nil)

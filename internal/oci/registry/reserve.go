@@ -10,9 +10,6 @@ import (
 // announces an upload. It is below the repository, and the tag of the image follows it.
 const ReservationsPath = "_shoal/reservations/"
 
-// OpReserve begins the Op of the errors of Reserve.
-const OpReserve = "reserve space for "
-
 // Reserves reports whether the registry takes the requests of Reserve and EndReservation.
 func (r *Repository) Reserves() bool { return r.reserves }
 
@@ -21,7 +18,7 @@ func (r *Repository) Reserves() bool { return r.reserves }
 // reservation already, what was sent since counts as part of size.
 func (r *Repository) Reserve(ctx context.Context, tag string, size int64) error {
 	err := r.sendReservation(ctx, http.MethodPut, tag+"?bytes="+strconv.FormatInt(size, 10))
-	return r.Explain(OpReserve+tag, err)
+	return r.explain(Error{Op: "reserve space for " + tag, Reserving: true}, err)
 }
 
 // EndReservation ends the reservation of a tag, if it has one. The registry then deletes what no tag leads to.

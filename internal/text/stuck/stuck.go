@@ -6,8 +6,10 @@
 package stuck
 
 import (
-	"errors"
+	"cmp"
 	"strings"
+
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // The reasons. They are permanent, because they are in conditions, Events and metrics.
@@ -29,49 +31,83 @@ const (
 	Other        = "TransferFailed"
 )
 
-// Remedy returns what a person does about a reason. It also has an answer for the reasons of later releases.
-func Remedy(reason string) string {
-	switch reason {
-	case NoRoom:
-		return "free space on the node, or set the Helm value peer.dir to a folder on a larger disk"
-	case DiskFails:
-		return "repair the disk of the node, or choose other nodes"
-	case ImageDamaged:
-		return "delete the damaged blob in the registry's storage, then push the image again, or delete its tag if a " +
-			"ModelDistribution has written it"
-	case ImageRefused:
-		return "check that the registry has the image, and that the pull Secret may read it"
-	case Unreachable:
-		return "check that the region's mirror runs, and that it reaches the registry"
-	case FilesDamaged:
-		return "restart the Pods that have read the file, and find out what writes to Shoal's folder on the node"
-	case MountFailed:
-		return "correct the volume as the Pod's events say, or read the log of the node's peer"
-	case PullFailed:
-		return "check that the node's peer runs, and that the Pod's imagePullSecrets may read the image"
-	case NoPeer:
-		return "check the node's Pod of the DaemonSet shoal-peer, and the Helm values peer.nodeSelector, peer.tolerations and peer.kubeletDir"
-	case NoFluidPod:
-		return "if the DaemonSet's events name a quota for the priority class, as on GKE, set Fluid's Helm value " +
-			"runtime.criticalFusePod=false and create the model again, or give the namespace a quota for system-node-critical. " +
-			"Without events, check Fluid's CSI plugin on the node"
-	case NotShown:
-		return "correct the cause in the Pod's events, or change the labels of the models or the volume's attributes"
-	case NotSigned:
-		return "sign the model with the command in its status or the Pod's events, or correct the Helm value signatures.rules"
-	case RunsUnsigned:
-		return "sign the model for the Helm value signatures.rules, or stop the Pods if you do not trust it"
-	case NoProgress:
-		return "check the node's disk, and its connections to tracker and mirror; shoal doctor helps"
-	}
-	return "read the log of the node's peer"
+type remedy struct {
+	needs problem.Needs
+	text  string
 }
 
-// Cause is why something is stuck. The zero value means that it is not.
+var remedies = map[string]remedy{
+	NoRoom: {
+		problem.Helm | problem.Nodes,
+		"free space on the node, or set the Helm value peer.dir to a folder on a larger disk",
+	},
+	DiskFails: {problem.Nodes, "repair the disk of the node, or choose other nodes"},
+	ImageDamaged: {
+		problem.Registry,
+		"delete the damaged blob in the registry's storage, then push the image again, " +
+			"or delete its tag if a ModelDistribution has written it",
+	},
+	ImageRefused: {
+		problem.Registry, "check that the registry has the image, and that the pull Secret may read it",
+	},
+	Unreachable: {
+		problem.OwnPods, "check that the region's mirror runs, and that it reaches the registry",
+	},
+	FilesDamaged: {
+		problem.Nodes,
+		"restart the Pods that have read the file, and find out what writes to Shoal's folder on the node",
+	},
+	MountFailed: {
+		problem.OwnPods, "correct the volume as the Pod's events say, or read the log of the node's peer",
+	},
+	PullFailed: {
+		problem.OwnPods,
+		"check that the node's peer runs, and that the Pod's imagePullSecrets may read the image",
+	},
+	NoPeer: {
+		problem.Helm | problem.OwnPods,
+		"check the node's Pod of the DaemonSet shoal-peer, " +
+			"and the Helm values peer.nodeSelector, peer.tolerations and peer.kubeletDir",
+	},
+	NoFluidPod: {
+		problem.Helm | problem.Nodes,
+		"if the DaemonSet's events name a quota for the priority class, as on GKE, set Fluid's Helm " +
+			"value runtime.criticalFusePod=false and create the model again, or give the namespace a " +
+			"quota for system-node-critical. Without events, check Fluid's CSI plugin on the node",
+	},
+	NotShown: {
+		problem.Models,
+		"correct the cause in the Pod's events, or change the labels of the models or the volume's attributes",
+	},
+	NotSigned: {
+		problem.Helm | problem.Models,
+		"sign the model with the command in its status or the Pod's events, " +
+			"or correct the Helm value signatures.rules",
+	},
+	RunsUnsigned: {
+		problem.Helm | problem.Models,
+		"sign the model for the Helm value signatures.rules, or stop the Pods if you do not trust it",
+	},
+	NoProgress: {
+		problem.Doctor | problem.Nodes,
+		"check the node's disk, and its connections to tracker and mirror; shoal doctor helps",
+	},
+	Other: {problem.OwnPods, "read the log of the node's peer"},
+}
+
+// Remedy returns what a person does about a reason. It also has an answer for the reasons of later releases.
+func Remedy(reason string) string { return cmp.Or(remedies[reason], remedies[Other]).text }
+
+// Needs returns the rights for the Remedy, or 0 if the reason is not of this package.
+func Needs(reason string) problem.Needs { return remedies[reason].needs }
+
+// Cause is why something is stuck, as it is reported. The zero value means that it is not.
 type Cause struct {
 	Reason string
-	// Message says what is wrong, and what to do.
-	Message string
+	// Message says what is wrong, and what to do. What is its part before the Remedy of the reason.
+	Message, What string
+	// Needs are the rights for what Message says to do.
+	Needs problem.Needs
 }
 
 // maxWhat limits the text before the remedy, so that the limits of tracker and status never cut the remedy off.
@@ -83,31 +119,16 @@ func Because(reason, what string) Cause {
 	if len(what) > maxWhat {
 		what = strings.ToValidUTF8(what[:maxWhat], "") + "…"
 	}
-	return Cause{reason, strings.TrimSuffix(what, ".") + ". To do: " + Remedy(reason)}
+	what = strings.TrimSuffix(what, ".")
+	return Cause{reason, what + ". To do: " + Remedy(reason), what, Needs(reason)}
 }
 
-// Error is an error with a known reason.
-type Error struct {
-	Reason string
-	// HasRemedy means that the text of Err says what to do.
-	HasRemedy bool
-	Err       error
-}
-
-// Error implements error.
-func (e *Error) Error() string { return e.Err.Error() }
-
-// Unwrap returns e.Err.
-func (e *Error) Unwrap() error { return e.Err }
-
-// CauseOf returns the Cause of an error. An error that is no *Error gets the reason `otherwise`.
+// CauseOf returns the Cause of an error. If it has no reason, it gets the reason `otherwise`. If it
+// has no remedy, it gets that of its reason.
 func CauseOf(err error, otherwise string) Cause {
-	known, ok := errors.AsType[*Error](err)
-	switch {
-	case !ok:
-		return Because(otherwise, err.Error())
-	case known.HasRemedy:
-		return Cause{known.Reason, err.Error()}
+	reason := cmp.Or(problem.ReasonOf(err), otherwise)
+	if needs := problem.NeedsOf(err); needs != 0 {
+		return Cause{reason, err.Error(), err.Error(), needs}
 	}
-	return Because(known.Reason, err.Error())
+	return Because(reason, err.Error())
 }

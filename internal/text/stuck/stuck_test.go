@@ -7,10 +7,12 @@ import (
 	"testing"
 	"time"
 	"unicode/utf8"
+
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 func TestWatch(t *testing.T) {
-	wrong, away := Cause{ImageDamaged, "wrong"}, Cause{Unreachable, "away"}
+	wrong, away := Because(ImageDamaged, "wrong"), Because(Unreachable, "away")
 	for _, c := range []struct {
 		name   string
 		sample func(second int64) Sample
@@ -68,8 +70,8 @@ func TestCauseOf(t *testing.T) {
 		reason, end string
 	}{
 		{errors.New("it failed."), MountFailed, "it failed. To do: " + Remedy(MountFailed)},
-		{fmt.Errorf("x: %w", &Error{Reason: NoRoom, HasRemedy: true, Err: errors.New("free 1GiB")}), NoRoom, "x: free 1GiB"},
-		{&Error{Reason: ImageDamaged, Err: long}, ImageDamaged, "…. To do: " + Remedy(ImageDamaged)},
+		{fmt.Errorf("x: %w", &problem.Problem{Reason: NoRoom, Needs: problem.Nodes, Err: errors.New("free 1GiB")}), NoRoom, "x: free 1GiB"},
+		{&problem.Problem{Reason: ImageDamaged, Err: long}, ImageDamaged, "…. To do: " + Remedy(ImageDamaged)},
 	} {
 		got := CauseOf(c.err, MountFailed)
 		if got.Reason != c.reason || !strings.HasSuffix(got.Message, c.end) || len(got.Message) > 700 || !utf8.ValidString(got.Message) {

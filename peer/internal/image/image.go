@@ -27,8 +27,9 @@ import (
 type Image struct {
 	Model    *model.Image    `json:"model,omitempty"`
 	Ordinary *ordinary.Image `json:"foreign,omitempty"`
-	// Lost says why a model image is fetched as an ordinary one.
-	Lost string `json:"lost,omitempty"`
+	// Lost says why a model image is fetched as an ordinary one, and Remedy what to do about it.
+	Lost   string `json:"lost,omitempty"`
+	Remedy string `json:"remedy,omitempty"`
 	// Confirmed means that the image's own repository has every layer. See package permission.
 	Confirmed bool `json:"confirmed,omitempty"`
 	// Metadata is set for a model image that was just read, until it is saved with a verdict.
@@ -40,11 +41,12 @@ func (i *Image) Note() string {
 	if i.Lost == "" {
 		return ""
 	}
-	advice := "`shoal copy` restores what is missing"
-	if i.Lost == ErrManyFiles.Error() {
-		advice = "pack its small files into archives"
+	note := "it is fetched as an ordinary image, which is slower and takes twice the disk space, " +
+		"because " + i.Lost
+	if i.Remedy != "" {
+		note += "; " + i.Remedy
 	}
-	return "it is fetched as an ordinary image, which is slower and takes twice the disk space, because " + i.Lost + "; " + advice
+	return note
 }
 
 // Manifest returns the digest of the manifest, by which the store knows the image.

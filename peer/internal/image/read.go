@@ -45,9 +45,9 @@ func ResolveOrdinary(ctx context.Context, r oras.ReadOnlyTarget, tag string, why
 	img := &Image{Ordinary: resolved}
 	switch {
 	case errors.Is(why.Reason, ErrManyFiles):
-		img.Lost = ErrManyFiles.Error()
+		img.Lost, img.Remedy = ErrManyFiles.Error(), "pack its small files into archives"
 	case why.MetadataLost:
-		img.Lost = why.Reason.Error()
+		img.Lost, img.Remedy = why.Reason.Error(), "`shoal copy` restores what is missing"
 	}
 	return img, nil
 }

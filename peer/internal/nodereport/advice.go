@@ -1,8 +1,8 @@
 package nodereport
 
 import (
+	"cmp"
 	"errors"
-	"fmt"
 	"io/fs"
 	"net/http"
 	"os"
@@ -15,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/internal/oci/signature"
 	"github.com/shoal-project/shoal/internal/reach"
 	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/internal/text/stuck"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/swarm"
@@ -40,8 +41,11 @@ func ReasonForUser(err error) string {
 	if why := CertificateDates(err, time.Now()); why != "" {
 		return why
 	}
-	why := registry.Reason(err)
-	if fromMirror := why != err.Error(); fromMirror && registry.StatusOf(err) >= http.StatusInternalServerError {
+	why, fromMirror := registry.MirrorReason(err)
+	if !fromMirror {
+		return err.Error()
+	}
+	if registry.StatusOf(err) >= http.StatusInternalServerError {
 		return "the region's mirror cannot send it (this node is not the cause): " + why
 	}
 	return why
@@ -85,12 +89,31 @@ func isUnsigned(err error) bool {
 	return refused
 }
 
-// WithReason returns an error of a model as the cluster's status shows it.
-func WithReason(err error) error {
+// needsOf returns the rights for the remedy that ReasonForUser has for err, or 0 if it has none.
+func needsOf(err error) problem.Needs {
 	_, noRoom := errors.AsType[NoRoomError](err)
 	_, noCopy := errors.AsType[NoCopyError](err)
-	hasAdvice := noRoom || noCopy || registry.HasWrongBytes(err) || isUnsigned(err) || CertificateDates(err, time.Now()) != ""
-	return &stuck.Error{Reason: reasonOf(err), HasRemedy: hasAdvice, Err: errors.New(ReasonForUser(err))}
+	switch {
+	case CertificateDates(err, time.Now()) != "":
+		return problem.Nodes
+	case isUnsigned(err):
+		return problem.Models
+	case noRoom:
+		return problem.Helm | problem.Nodes
+	case noCopy:
+		return problem.Helm | problem.Nodes | problem.Models
+	case registry.HasWrongBytes(err):
+		return problem.Registry
+	}
+	if known, ok := errors.AsType[*problem.Problem](err); ok {
+		return known.Needs
+	}
+	return 0
+}
+
+// WithReason returns an error of a model as the cluster's status shows it.
+func WithReason(err error) error {
+	return &problem.Problem{Reason: reasonOf(err), Err: errors.New(ReasonForUser(err)), Needs: needsOf(err)}
 }
 
 // ExplainToUser returns an error for the events of a Pod whose model cannot be fetched. It says what the user has to
@@ -99,13 +122,12 @@ func ExplainToUser(v csi.Volume, reference string, err error) error {
 	if isUnsigned(err) {
 		return WithReason(err)
 	}
-	reason := reasonOf(err)
-	hasAdvice := errors.Is(err, store.ErrNoSpace) || reason == stuck.ImageRefused || registry.HasWrongBytes(err) ||
-		CertificateDates(err, time.Now()) != ""
-	return &stuck.Error{Reason: reason, HasRemedy: hasAdvice, Err: describeRefusal(v, reference, err)}
+	p := describeRefusal(v, reference, err)
+	p.Reason, p.Needs = reasonOf(err), cmp.Or(p.Needs, needsOf(err))
+	return p
 }
 
-func describeRefusal(v csi.Volume, reference string, err error) error {
+func describeRefusal(v csi.Volume, reference string, err error) *problem.Problem {
 	name := v.Model
 	if v.Inline() {
 		name = reference
@@ -116,25 +138,35 @@ func describeRefusal(v csi.Volume, reference string, err error) error {
 		if refusal.Missing > 0 {
 			free = sizeText(refusal.Missing) + " more"
 		}
-		return fmt.Errorf("the disk of this node has no room for %s, even without the models that no Pod uses: free %s on it, or run the Pod on another node; %s%s",
-			name, free, OtherDisk, imagesAdvice(refusal.UnusedImages))
+		return problem.New("the disk of this node has no room for %s, even without the models that "+
+			"no Pod uses", name).Advise(problem.Helm|problem.Nodes,
+			"free %s on it, or run the Pod on another node; %s%s",
+			free, OtherDisk, imagesAdvice(refusal.UnusedImages))
 	}
 	refused, ok := errors.AsType[*registry.Error](err)
 	if !ok {
-		return fmt.Errorf("%s cannot be fetched to this node: %w", name, err)
+		return problem.New("%s cannot be fetched to this node: %w", name, err)
 	}
 	why := ReasonForUser(err)
 	switch denied := refused.Status == http.StatusUnauthorized || refused.Status == http.StatusForbidden; {
 	case denied && v.Inline() && v.Username == "":
-		return fmt.Errorf("the registry does not give %s to everyone: name a Secret with a login for it in the volume's nodePublishSecretRef", name)
+		return problem.New("the registry does not give %s to everyone", name).Advise(problem.Tenant,
+			"name a Secret with a login for it in the volume's nodePublishSecretRef")
 	case denied && v.Inline():
-		return fmt.Errorf("the registry does not give %s to the user of the Secret in nodePublishSecretRef: correct the Secret, or ask for the right to pull", name)
+		return problem.New("the registry does not give %s to the user of the Secret in "+
+			"nodePublishSecretRef", name).Advise(problem.Tenant,
+			"correct the Secret, or ask for the right to pull")
 	case denied:
-		return fmt.Errorf("the registry does not give the image of %s to this cluster: set a pullSecret for the registry in the ModelDistribution, or correct it (%s)", name, why)
+		return problem.New("the registry does not give the image of %s to this cluster", name).Advise(
+			problem.Models,
+			"set a pullSecret for the registry in the ModelDistribution, or correct it (%s)", why)
 	case refused.Unserved():
-		return fmt.Errorf("%s is in a registry that this region's mirror does not serve: apply a ModelDistribution with an image of this registry, or have it configured in mirror.upstreams", name)
+		return problem.New("%s is in a registry that this region's mirror does not serve", name).Advise(
+			problem.Helm|problem.Models, "apply a ModelDistribution with an image of this registry, "+
+				"or have it configured in mirror.upstreams")
 	case refused.Status == http.StatusNotFound:
-		return fmt.Errorf("there is no image %s, or its login may not see it: check the reference (%s)", reference, why)
+		return problem.New("there is no image %s, or its login may not see it", reference).
+			Advise(problem.Tenant, "check the reference (%s)", why)
 	}
-	return fmt.Errorf("%s cannot be fetched to this node: %s", name, why)
+	return problem.New("%s cannot be fetched to this node: %s", name, why)
 }

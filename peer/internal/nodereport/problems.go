@@ -91,7 +91,8 @@ func Problems(refused *Refusals, waiters []Waiter, damages []repair.Damage, now 
 	for _, w := range waiters {
 		switch target, m := w.Target, w.Progress; {
 		case m.Stuck != "":
-			waiting[target] = refusal{model: w.Model, pod: w.Pod, cause: stuck.Cause{Reason: m.Stuck, Message: m.Error}}
+			cause := stuck.Cause{Reason: m.Stuck, Message: m.Error, Needs: stuck.Needs(m.Stuck)}
+			waiting[target] = refusal{model: w.Model, pod: w.Pod, cause: cause}
 		case waiting[target].cause.Reason == stuck.ImageDamaged: // each attempt gets as far as the wrong bytes
 		case m.Bytes > 0 && m.Bytes < m.Total: // the cause of its last refusal was corrected
 			delete(waiting, target)
@@ -105,7 +106,9 @@ func Problems(refused *Refusals, waiters []Waiter, damages []repair.Damage, now 
 			return isSameModel && q.Reason == cause.Reason
 		})
 		if i < 0 {
-			i, all = len(all), append(all, wire.Problem{Model: model, Reason: cause.Reason, Message: cause.Message})
+			i, all = len(all), append(all, wire.Problem{
+				Model: model, Reason: cause.Reason, Message: cause.Message, Needs: cause.Needs,
+			})
 		}
 		names := slices.Compact(slices.Sorted(slices.Values(append(all[i].PodNames(), pod))))
 		all[i].Pods = strings.Join(names[:min(len(names), maxNamedPods)], ",")
@@ -128,7 +131,10 @@ func Problems(refused *Refusals, waiters []Waiter, damages []repair.Damage, now 
 func NotShown(podsByCause map[string][]string) (all []wire.Problem) {
 	for _, what := range slices.Sorted(maps.Keys(podsByCause)) {
 		cause, pods := stuck.Because(stuck.NotShown, what), slices.Sorted(slices.Values(podsByCause[what]))
-		all = append(all, wire.Problem{Reason: cause.Reason, Message: cause.Message, Pods: strings.Join(pods[:min(len(pods), maxNamedPods)], ",")})
+		all = append(all, wire.Problem{
+			Reason: cause.Reason, Message: cause.Message, Needs: cause.Needs,
+			Pods: strings.Join(pods[:min(len(pods), maxNamedPods)], ","),
+		})
 	}
 	return all[:min(len(all), maxPodProblems)]
 }
@@ -155,7 +161,7 @@ func RunsUnsigned(volumes []Unsigned) (all []wire.Problem) {
 		cause := stuck.Because(stuck.RunsUnsigned, name+" is mounted in "+table.Names(users)+
 			", but the signature policy does not accept it: "+first[name].Why.Error())
 		all = append(all, wire.Problem{
-			Model: first[name].Model, Reason: cause.Reason, Message: cause.Message,
+			Model: first[name].Model, Reason: cause.Reason, Message: cause.Message, Needs: cause.Needs,
 			Pods: strings.Join(users[:min(len(users), maxNamedPods)], ","),
 		})
 	}

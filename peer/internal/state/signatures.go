@@ -10,6 +10,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/oci/signature"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // signatureFolder has a file for each manifest.
@@ -54,7 +55,8 @@ func (s Folder) MayUnpack(manifest digest.Digest) error {
 	}
 	saved, err := s.Signatures(manifest)
 	if saved.ByFiles {
-		return errors.New("the node has checked this image by its model.sig, and now it lacks its metadata: restore that with shoal copy")
+		return problem.New("the node has checked this image by its model.sig, and now it lacks its metadata").
+			Advise(problem.Registry, "restore that with shoal copy")
 	}
 	return err
 }

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -71,15 +70,11 @@ func (f *endpointFlags) problems() []wire.Problem {
 	return all
 }
 
-// serves reports whether containerd pulls from a registry through the peer. A problem that only
-// some versions of containerd have does not count, because the peer does not know the version.
+// serves reports whether containerd pulls from a registry through the peer.
 func (f *endpointFlags) serves(host string) bool {
 	all := len(f.registries) == 0 || slices.Contains(f.registries, endpoint.Default)
-	bypassed := slices.ContainsFunc(f.problems(), func(p wire.Problem) bool {
-		namesRegistries := p.Reason == endpoint.ReasonRegistry || p.Reason == endpoint.ReasonToken
-		concerned := !namesRegistries || strings.Contains(p.Message, host)
-		return concerned && p.ContainerdSince+p.ContainerdBefore == ""
-	})
+	bypassed := f.listenErr.Load() != nil ||
+		slices.ContainsFunc(f.watch.Problems(), func(p endpoint.Problem) bool { return p.Bypasses(host) })
 	return f.certsDir != "" && (all || slices.Contains(f.registries, host)) && !bypassed
 }
 

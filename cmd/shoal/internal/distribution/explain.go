@@ -49,9 +49,9 @@ func (c *Client) explainOne(ctx context.Context, d *v1alpha1.ModelDistribution, 
 		c.addPace(ctx, d, &f)
 	}
 	if f.Advice != "" {
-		f.Advice += c.whoActs(ctx, f.Summary+" "+f.Advice)
+		f.Advice += c.whoActs(ctx, f.Needs)
 	} else {
-		f.Summary += c.whoActs(ctx, f.Summary)
+		f.Summary += c.whoActs(ctx, f.Needs)
 	}
 	return f.print(selection{d.Namespace, d.Name}, diagnosis.PhaseOf(d), asJSON, out)
 }

@@ -41,7 +41,7 @@ func (c *Client) ExplainPod(ctx context.Context, name string, asJSON bool, out i
 		events = &corev1.EventList{}
 	}
 	t := timeline.New(pod, events.Items, err, time.Now())
-	t.Advice += c.whoActs(ctx, t.Advice)
+	t.Advice += c.whoActs(ctx, t.Needs)
 	if asJSON {
 		return json.NewEncoder(out).Encode(t)
 	}

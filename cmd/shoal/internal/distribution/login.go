@@ -55,13 +55,13 @@ func (r *distribution) logIn(
 	if md, err = r.awaitRegistry(waiting, key); err == nil {
 		client, err = r.connect(ctx, md.Status.Upload)
 	}
-	switch {
+	switch refusal, isRefused := errors.AsType[uploadRefusal](err); {
 	case err == nil:
 		return client, logOut, nil
 	case errors.Is(err, context.DeadlineExceeded):
 		err = fmt.Errorf("no login to the built-in registry after %s: run shoal doctor", loginWait)
-	case errors.Is(err, errUploadRefused): // there are no files
-		err = errors.New(strings.TrimPrefix(err.Error(), errUploadRefused.Error()+": "))
+	case isRefused: // there are no files
+		err = errors.New(refusal.why)
 	}
 	logOut()
 	return nil, nil, err
@@ -111,8 +111,9 @@ func (r *distribution) checkMayConnect(ctx context.Context, namespace string) er
 		Verb: "create", Namespace: namespace, Resource: "pods", Subresource: "portforward", Name: builtin.Pod,
 	}
 	if r.isDenied(ctx, forward) {
-		return fmt.Errorf("%w: you may not forward a port to the Pod %s/%s: ask the cluster's administrator for one of your groups in the Helm value registry.uploadGroups",
-			errUploadRefused, namespace, builtin.Pod)
+		return uploadRefusal{fmt.Sprintf("you may not forward a port to the Pod %s/%s: ask the cluster's "+
+			"administrator for one of your groups in the Helm value registry.uploadGroups",
+			namespace, builtin.Pod)}
 	}
 	return nil // if the review has failed, the connection shows the answer
 }

@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedauthorizationv1 "k8s.io/client-go/kubernetes/typed/authorization/v1"
 
-	"github.com/shoal-project/shoal/internal/text/tenant"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // This file tells users which rights they lack, and who has them.
@@ -32,9 +32,9 @@ func adviseOnRights(message string) string {
 		return "\nYou may not read all namespaces. Choose one with --namespace, " +
 			"or ask the cluster's administrator for the ClusterRole shoal-viewer."
 	}
-	role, other := tenant.EditorRole, ""
+	role, other := problem.EditorRole, ""
 	if slices.Contains([]string{"get", "list", "watch"}, verb) { // commands that write also begin with a read
-		role, other = tenant.ReaderRole, ", or "+tenant.EditorRole+" to change models too"
+		role, other = problem.ReaderRole, ", or "+problem.EditorRole+" to change models too"
 	}
 	binding := role + "-" + notInName.ReplaceAllString(user, "-")
 	return fmt.Sprintf("\nThis needs the ClusterRole %[1]s in the namespace %[2]s%[3]s. The cluster's administrator must bind it:"+
@@ -47,9 +47,9 @@ var notInName = regexp.MustCompile(`[^\w.-]+`)
 
 func (c *Client) shoalNamespace() string { return cmp.Or(c.ShoalNamespace, "shoal-system") }
 
-// whoActs returns tenant.WhoActs for a text, or "" if the user administers Shoal and so needs nobody else.
-func (c *Client) whoActs(ctx context.Context, text string) string {
-	note := tenant.WhoActs(text)
+// whoActs returns the note on who must act, or "" if the user administers Shoal and so needs nobody else.
+func (c *Client) whoActs(ctx context.Context, needs problem.Needs) string {
+	note := needs.Note()
 	if note == "" {
 		return ""
 	}

@@ -14,7 +14,6 @@ import (
 
 // TestUnsignedModel: explain, status and the page show the command, and apply goes on waiting.
 func TestUnsignedModel(t *testing.T) {
-	const message = "run: shoal sign m -n default -- --key cosign.key"
 	for reason, want := range map[string]struct {
 		state diagnosis.State
 		step  diagnosis.StepState
@@ -22,7 +21,10 @@ func TestUnsignedModel(t *testing.T) {
 		"NotSigned": {diagnosis.StateHeld, diagnosis.StepBlocked}, "NotCopied": {diagnosis.StateHeld, diagnosis.StepBlocked},
 		"InProgress": {diagnosis.StateWaiting, diagnosis.StepWaiting}, "NotEnforced": {diagnosis.StateReady, diagnosis.StepDone},
 	} {
-		d := example(6)
+		d, message := example(6), "run: shoal sign m -n default -- --key cosign.key"
+		if reason == "NotCopied" || reason == "InProgress" { // they have no command
+			message = "the signature has not reached a registry."
+		}
 		c := metav1.Condition{Type: v1alpha1.ConditionSigned, Status: metav1.ConditionFalse, Reason: reason, Message: message}
 		meta.SetStatusCondition(&d.Status.Conditions, c)
 		if c.Type = v1alpha1.ConditionReady; want.state != diagnosis.StateReady {

@@ -67,11 +67,15 @@ func (r *distribution) upload(ctx context.Context) (key string, err error) {
 	return key, adviseOnContent(d, err)
 }
 
-// errUploadRefused marks the errors after which nothing of the upload is worth keeping.
-var errUploadRefused = errors.New("the files cannot be uploaded")
+// uploadRefusal is an error after which nothing of the upload is worth keeping.
+type uploadRefusal struct{ why string }
+
+// Error implements error.
+func (e uploadRefusal) Error() string { return "the files cannot be uploaded: " + e.why }
 
 func isRefusal(err error) bool {
-	return publish.IsRefusal(err) || lacksRoom(err) || publish.HasOtherContent(err) || errors.Is(err, errUploadRefused)
+	_, isRefused := errors.AsType[uploadRefusal](err)
+	return publish.IsRefusal(err) || lacksRoom(err) || publish.HasOtherContent(err) || isRefused
 }
 
 // adviseOnContent says what to do if the version has other files.
@@ -101,7 +105,7 @@ func (r *distribution) awaitRegistry(ctx context.Context, key string) (d *v1alph
 				builtin.UploadAnnotation + " was removed")
 		case upload == nil || upload.Key != key:
 		case upload.Refused:
-			return false, fmt.Errorf("%w: %s", errUploadRefused, upload.Message)
+			return false, uploadRefusal{upload.Message}
 		case upload.Namespace != "":
 			return true, nil
 		default:
@@ -150,7 +154,8 @@ func (r *distribution) checkUnused(ctx context.Context, at registries.Location) 
 	all, _, err := r.list(ctx, selection{namespace: r.is.namespace})
 	for _, other := range all {
 		if other.Name != r.is.name && other.Status.Digest != "" && other.Status.BuiltInImage == at.Reference() {
-			return fmt.Errorf("%w: the ModelDistribution %s uses %s: give another --version", errUploadRefused, other.Name, at.Reference())
+			return uploadRefusal{fmt.Sprintf("the ModelDistribution %s uses %s: give another --version",
+				other.Name, at.Reference())}
 		}
 	}
 	return err

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
-	"strings"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -28,7 +26,7 @@ const roomAnswerTime = 10 * time.Minute
 // lacksRoom reports whether the built-in registry has refused an upload before it began.
 func lacksRoom(err error) bool {
 	refused, ok := errors.AsType[*registry.Error](err)
-	return ok && refused.Status == http.StatusInsufficientStorage && strings.HasPrefix(refused.Op, registry.OpReserve)
+	return ok && refused.Reserving && builtin.IsFull(err)
 }
 
 // sendWithRoom is sendFiles, but tries again for as long as the hub makes room.

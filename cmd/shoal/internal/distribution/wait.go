@@ -73,7 +73,9 @@ func (c *Client) waitFor(ctx context.Context, a *applied, timeout time.Duration,
 
 // needsSignature reports whether the wait lasts until somebody signs d, or corrects the way of its signature.
 func needsSignature(d *v1alpha1.ModelDistribution, f diagnosis.Finding) bool {
-	return f.IsHeldAt(v1alpha1.ConditionSigned) || diagnosis.FindReady(d) == nil && conditions.SignCommand(f.Summary) != ""
+	reason, _ := conditions.ProblemOf(d)
+	nodesRefuse := f.State == diagnosis.StateHeld && reason == conditions.ReasonNotSigned
+	return f.IsHeldAt(v1alpha1.ConditionSigned) || nodesRefuse
 }
 
 // isSettled reports whether there is nothing to wait for: d is Ready, or it cannot become Ready without user action. In

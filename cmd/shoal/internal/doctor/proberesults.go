@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeprobe"
 	"github.com/shoal-project/shoal/internal/text/table"
 	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -111,17 +112,17 @@ func judgeProbedRegistries(r *Report, cfg *Config, probes []probe) {
 	}
 	for _, registry := range cfg.Registries {
 		var nodes []string
-		var why string
+		var why, reason string
 		for _, p := range probes {
 			if err := p.result.Registries[registry]; err != "" {
-				nodes, why = append(nodes, p.node.Name), err
+				nodes, why, reason = append(nodes, p.node.Name), err, p.result.Reasons[registry]
 			}
 		}
 		do := "correct the address, let the nodes reach it, or set the Helm value proxy.https"
-		switch {
-		case strings.Contains(why, "unknown authority"):
+		switch reason {
+		case nodeprobe.ReasonUnknownAuthority:
 			do = "put its authority into the Helm value certificates.extraCAs"
-		case strings.Contains(why, "clock"):
+		case nodeprobe.ReasonDates:
 			do = "set the clocks of these nodes, or renew the registry's certificate"
 		}
 		if len(nodes) > 0 {

@@ -67,7 +67,7 @@ func PrintList(w io.Writer, all []clusters.Cluster, asJSON bool) error {
 		i := listItem{Name: c.Name, Region: c.Region, Server: c.Server, Labels: c.Labels, Secret: c.Secret, Status: "Ready"}
 		status := i.Status
 		if c.Err != nil {
-			i.Status, i.Message = string(c.Err.Reason), strings.TrimPrefix(c.Err.Message, "cluster "+c.Name+": ")
+			i.Status, i.Message = string(c.Err.Reason), clusters.WithoutName(c.Err)
 			status = i.Status + ": " + i.Message
 		}
 		items = append(items, i)

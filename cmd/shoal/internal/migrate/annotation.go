@@ -46,8 +46,7 @@ func (m *migration) proposeAnnotation() {
 		return
 	}
 	warnings, err := modeluse.Inject(m.template.Spec.DeepCopy(), models)
-	mayFail := func(warning string) bool { return !strings.Contains(warning, modeluse.ServedNameFlag) }
-	if err != nil || slices.ContainsFunc(warnings, mayFail) {
+	if err != nil || m.mayFailWith(models) {
 		return
 	}
 	needs := "byName.namespaces has to allow " + m.Object.Namespace
@@ -60,6 +59,16 @@ func (m *migration) proposeAnnotation() {
 	m.note("instead of applying this output, you can add one line to %s of the unchanged %s:\n    %s: %s\n"+
 		"  A member of a hub needs byName.registry. The chart's value %s. See docs/by-name-fleet.md",
 		templateAnnotations, m.kind, modeluse.Annotation, models[0], needs)
+}
+
+// mayFailWith reports whether admission would warn of something else than vLLM's missing name.
+func (m *migration) mayFailWith(models []modeluse.Model) bool {
+	spec := m.template.Spec.DeepCopy()
+	for i := range spec.Containers {
+		spec.Containers[i].Args = append(spec.Containers[i].Args, modeluse.ServedNameFlag+"=model")
+	}
+	warnings, err := modeluse.Inject(spec, models)
+	return err != nil || len(warnings) > 0
 }
 
 // loadsNothing matches the options of vLLM and SGLang that neither need another repository nor move the cache.

@@ -7,6 +7,7 @@ package nodeprobe
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/egress"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
 )
 
@@ -44,7 +46,12 @@ type Result struct {
 	Unreached map[string][]string `json:"unreached,omitempty"`
 	// Registries has the errors of registries, by their addresses.
 	Registries map[string]string `json:"registries,omitempty"`
+	// Reasons has the reasons of those errors that have one.
+	Reasons map[string]string `json:"reasons,omitempty"`
 }
+
+// Why a node does not accept the certificate of a registry.
+const ReasonUnknownAuthority, ReasonDates = "UnknownAuthority", "CertificateDates"
 
 // Config says what a probe tries.
 type Config struct {
@@ -82,7 +89,8 @@ func Run(ctx context.Context, cfg Config, result Result, out io.Writer) error {
 		}
 	}
 	slices.Sort(result.Busy)
-	result.Registries, result.Unreached = callRegistries(ctx, cfg), map[string][]string{}
+	result.Registries, result.Reasons = callRegistries(ctx, cfg)
+	result.Unreached = map[string][]string{}
 	for _, ip := range cfg.Others {
 		result.Unreached[ip] = cfg.Ports
 	}
@@ -185,21 +193,24 @@ func call(ctx context.Context, ip, port string) error {
 	return err
 }
 
-// callRegistries returns the errors of the registries that do not answer.
-func callRegistries(ctx context.Context, cfg Config) map[string]string {
+// callRegistries returns the errors of the registries that do not answer, and their reasons.
+func callRegistries(ctx context.Context, cfg Config) (failed, reasons map[string]string) {
 	errs := make([]error, len(cfg.Registries))
 	var calls sync.WaitGroup
 	for i, registry := range cfg.Registries {
 		calls.Go(func() { errs[i] = callRegistry(ctx, cfg.Client, registry) })
 	}
 	calls.Wait()
-	failed := map[string]string{}
+	failed, reasons = map[string]string{}, map[string]string{}
 	for i, err := range errs {
 		if err != nil {
 			failed[cfg.Registries[i]] = err.Error()
 		}
+		if reason := problem.ReasonOf(err); reason != "" {
+			reasons[cfg.Registries[i]] = reason
+		}
 	}
-	return failed
+	return failed, reasons
 }
 
 // callRegistry sends no login. A registry answers /v2/ with 200 or 401 (OCI distribution, "Determining Support").
@@ -215,7 +226,10 @@ func callRegistry(ctx context.Context, client *http.Client, registry string) err
 		return nil
 	}
 	if advice := certs.ClockAdvice(err); advice != "" {
-		return errors.New(egress.Mention(advice, registry))
+		return &problem.Problem{Reason: ReasonDates, Err: errors.New(egress.Mention(advice, registry))}
+	}
+	if unknown, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return &problem.Problem{Reason: ReasonUnknownAuthority, Err: unknown}
 	}
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		return failed.Err

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/shoal-project/shoal/internal/compilecache"
 	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
 )
@@ -199,7 +200,8 @@ func (b *builder) addInit(c, next container) {
 	case run != nil:
 		s.End = run.FinishedAt.Time
 		if c.Name == cacheRestore {
-			s.Message += cmp.Or(strings.TrimSpace(run.Message), b.events.with("CacheRestored").lastMessage())
+			result, _ := compilecache.ParseResult(run.Message)
+			s.Message += cmp.Or(result, b.events.with("CacheRestored").lastMessage())
 		}
 	}
 	b.add(s)

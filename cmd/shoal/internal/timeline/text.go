@@ -3,9 +3,11 @@ package timeline
 import (
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/internal/text/table"
 )
 
@@ -92,6 +94,14 @@ func (s step) remedy() string {
 		server:        "If the server compiles kernels, run shoal cache save POD (docs/compile-caches.md).",
 		gates:         "Check the controllers behind the Pod's readinessGates, such as that of a load balancer.",
 	}[s.Kind]
+}
+
+// needs returns the rights for the remedy.
+func (s step) needs() problem.Needs {
+	if s.advice == "" && slices.Contains([]kind{model, setup, prefetch, image, cache, server}, s.Kind) {
+		return problem.Models
+	}
+	return 0
 }
 
 func duration(seconds int64) string { return (time.Duration(seconds) * time.Second).String() }

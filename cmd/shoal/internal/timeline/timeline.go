@@ -3,7 +3,6 @@
 package timeline
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
 // Timeline is the start of a Pod.
@@ -25,6 +25,8 @@ type Timeline struct {
 	Notes     []string  `json:"notes,omitempty"`
 	Longest   *step     `json:"longest,omitempty"`
 	Advice    string    `json:"do,omitempty"`
+	// Needs are the rights for Advice. They are 0 for the message of an Event, which says who must act.
+	Needs problem.Needs `json:"-"`
 }
 
 type state string
@@ -109,25 +111,30 @@ func New(pod *corev1.Pod, all []corev1.Event, listErr error, now time.Time) Time
 	if i := slices.IndexFunc(b.Steps, func(s step) bool { return s.Open && s.Message != "" && s.Kind != setup }); i >= 0 {
 		b.Advice = fmt.Sprintf("The step %s continues. If its message names a problem, correct that first. %s", b.Steps[i].Kind, b.Advice)
 	}
-	b.Advice = cmp.Or(b.adviseOnModels(), b.Advice)
+	if advice, needs := b.adviseOnModels(); advice != "" {
+		b.Advice, b.Needs = advice, needs
+	}
 	b.note("Kubernetes records whole seconds, so each step can be off by one.")
 	return b.Timeline
 }
 
 // adviseOnModels returns what to do if the Pod lacks the models of its annotation, or "".
-func (b *builder) adviseOnModels() string {
+func (b *builder) adviseOnModels() (string, problem.Needs) {
 	if modeluse.Missed(b.pod) {
 		b.Summary += " It lacks the models of its annotation: it missed admission, or byName.namespaces lacks its namespace."
-		return cmp.Or(b.events.with("ModelRefused").lastMessage(), modeluse.MissedAdvice)
+		if refusal := b.events.with("ModelRefused").lastMessage(); refusal != "" {
+			return refusal, 0
+		}
+		return modeluse.MissedAdvice, problem.Helm
 	}
 	// With several models, a later Event can be about another one.
 	models, _ := modeluse.OfPod(b.pod.Annotations) // Missed has checked it
-	limit := b.events.with("ModelOverLimit").lastMessage()
-	isLatest := limit == b.events.with("ModelOverLimit", "ModelPreparing", "ModelFailed").lastMessage()
+	states := b.events.with("ModelOverLimit", "ModelPreparing", "ModelFailed")
+	isLatest := len(states) > 0 && states[len(states)-1].reason == "ModelOverLimit"
 	if b.pod.Spec.NodeName == "" && (isLatest || len(models) > 1) {
-		return limit
+		return states.with("ModelOverLimit").lastMessage(), 0
 	}
-	return ""
+	return "", 0
 }
 
 func (b *builder) setState(containers []container) {
@@ -166,7 +173,7 @@ func (b *builder) add(s step) {
 	default:
 		s.Seconds = new(max(0, end.Unix()-s.Start.Unix()))
 		if *s.Seconds > 0 && (b.Longest == nil || *s.Seconds > *b.Longest.Seconds) {
-			b.Longest, b.Advice = &s, s.remedy()
+			b.Longest, b.Advice, b.Needs = &s, s.remedy(), s.needs()
 		}
 	}
 	b.Steps = append(b.Steps, s)

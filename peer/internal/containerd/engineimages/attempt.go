@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -31,12 +32,14 @@ const (
 )
 
 var (
-	errNoSocket  = errors.New("the peer has no socket of containerd: set peer.containerd.enabled")
-	errDiskFull  = errors.New("the disk became too full, and models come first: free some space")
-	errCollected = errors.New("it was removed from containerd: free some disk space, " +
-		"or raise the kubelet's imageMaximumGCAge")
-	errBypassed = errors.New("it is private, and containerd does not pull from its registry through " +
-		"Shoal: check peer.containerd.configure, peer.containerd.registries and the node's Events")
+	errNoSocket = problem.New("the peer has no socket of containerd").
+			Advise(problem.Helm, "set peer.containerd.enabled")
+	errDiskFull = problem.New("the disk became too full, and models come first").
+			Advise(problem.Nodes, "free some space")
+	errCollected = problem.New("it was removed from containerd").
+			Advise(problem.Nodes, "free some disk space, or raise the kubelet's imageMaximumGCAge")
+	errBypassed = problem.New("it is private, and containerd does not pull from its registry through Shoal").
+			Advise(problem.Helm, "check peer.containerd.configure, peer.containerd.registries and the node's Events")
 )
 
 // attempt gets an image, and returns when the node does not have it. nil asks for a new attempt.
@@ -55,12 +58,12 @@ func (k *Keeper) attempt(ctx context.Context, j *job) error {
 		}
 		state = wire.ImagePulled
 	}
-	k.setState(j, state, "")
+	k.setState(j, state, nil)
 	for wasAwaited := j.awaited.Load(); j.sleep(ctx, checkEvery); wasAwaited = j.awaited.Load() {
 		switch has, err := k.cfg.Runtime.HasImage(ctx, j.reference); {
 		case has:
 		case err != nil, j.awaited.Load() && !wasAwaited: // a new Pod waits for no pause
-			k.setState(j, wire.ImageQueued, "")
+			k.setState(j, wire.ImageQueued, nil)
 			return err
 		default:
 			return errCollected
@@ -81,7 +84,8 @@ func (k *Keeper) fetch(ctx context.Context, j *job) (pulled bool, err error) {
 	through, private := k.cfg.PullsThrough(host), image.Access == ByToken
 	switch {
 	case private && registry.Refused(image.Err): // the mirror's own advice is for models
-		return false, errors.New("it does not exist, or the mirror has no valid login: " + loginAdvice)
+		return false, problem.New("it does not exist, or the mirror has no valid login").
+			Advise(problem.Models, loginAdvice)
 	case private && image.Err != nil:
 		return false, image.Err
 	case private && !through:
@@ -114,7 +118,7 @@ func (k *Keeper) fetch(ctx context.Context, j *job) (pulled bool, err error) {
 	// A try that will probably fail again does not hide the last failure.
 	readable := image.Err == nil && image.Access != Unknown
 	if readable || j.progress.Load().State != wire.ImageFailed {
-		k.setState(j, wire.ImageFetching, "")
+		k.setState(j, wire.ImageFetching, nil)
 	}
 	// A pull of containerd never yields to Pods, so a preload goes into the store first.
 	if private || readable && through && !j.awaited.Load() {
@@ -133,7 +137,7 @@ func (k *Keeper) fetch(ctx context.Context, j *job) (pulled bool, err error) {
 
 // hold returns when containerd has the image, a layer is damaged, or the tag has moved.
 func (k *Keeper) hold(ctx context.Context, j *job, image Found, held Held) error {
-	k.setState(j, wire.ImageStored, "")
+	k.setState(j, wire.ImageStored, nil)
 	for foundAt := time.Now(); j.sleep(ctx, checkEvery); {
 		has, err := k.cfg.Runtime.HasImage(ctx, j.reference)
 		if has {
@@ -149,7 +153,7 @@ func (k *Keeper) hold(ctx context.Context, j *job, image Found, held Held) error
 		if time.Since(foundAt) > findEvery {
 			foundAt = time.Now()
 			if now := k.cfg.Source.Find(ctx, j.reference); now.Err == nil && now.Digest != image.Digest {
-				k.setState(j, wire.ImageQueued, "")
+				k.setState(j, wire.ImageQueued, nil)
 				return nil
 			}
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/retry"
 	"github.com/shoal-project/shoal/internal/store"
+	"github.com/shoal-project/shoal/internal/text/problem"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -182,7 +183,7 @@ func (k *Keeper) keep(ctx context.Context, j *job) {
 			pause = retry.Jitter(afterFailure.Backoff(failures))
 			failures++
 		}
-		k.setState(j, wire.ImageFailed, registry.HideQueries(err.Error()))
+		k.setState(j, wire.ImageFailed, err)
 		j.sleep(ctx, pause)
 	}
 }
@@ -192,12 +193,15 @@ func (j *job) sleep(ctx context.Context, pause time.Duration) bool {
 	return concurrent.Sleep(ctx, pause, j.wake)
 }
 
-func (k *Keeper) setState(j *job, state wire.ImageState, message string) {
-	message = message[:min(len(message), wire.MaxImageMessage)]
-	now := wire.ImageProgress{Reference: j.reference, State: state, Message: message}
+func (k *Keeper) setState(j *job, state wire.ImageState, cause error) {
+	now := wire.ImageProgress{Reference: j.reference, State: state, Needs: problem.NeedsOf(cause)}
+	if cause != nil {
+		message := registry.HideQueries(cause.Error())
+		now.Message = message[:min(len(message), wire.MaxImageMessage)]
+	}
 	if *j.progress.Swap(&now) != now {
 		k.cfg.Log.Info("a container image has a new state",
-			"reference", j.reference, "state", state, "cause", message)
+			"reference", j.reference, "state", state, "cause", now.Message)
 		k.cfg.Changed()
 	}
 }

@@ -1,14 +1,11 @@
-// Package tenant words messages for people who have rights in only one namespace. The controller, the CSI driver and
-// the commands use it. It does no I/O.
-//
-// A message for a Pod can come from any component, also from one of another release. So its writer only names the
-// remedy, and whoever hands it to the user adds who can carry that out (whoacts.go).
-package tenant
+package problem
 
 import (
 	"fmt"
 	"strings"
 )
+
+// This file words remedies for people who have rights in only one namespace.
 
 // The ClusterRoles of the chart's tenants.yaml.
 const (
@@ -36,6 +33,7 @@ func IsDenied(namespace string, err error) bool {
 }
 
 // Restore returns the remedy if a namespace lacks an object that the chart has created there.
+// It needs Helm.
 func Restore(kind, name string) string {
 	return fmt.Sprintf("A namespace that was deleted and created again lacks the %s %s: "+
 		"run helm upgrade for Shoal with the same values, which restores it", kind, name)
