@@ -138,11 +138,7 @@ type GoogleKey struct{ config *jwt.Config }
 // ParseGoogleKey reads a key from a user of the hub. It refuses other types of credentials and other
 // token addresses, because they would make the hub read files and URLs of that user's choice.
 func ParseGoogleKey(raw []byte) (GoogleKey, error) {
-	text, err := userinput.Text(raw)
-	if err != nil {
-		return GoogleKey{}, err
-	}
-	file, err := parseGoogleFile(text)
+	file, err := parseGoogleFile(userinput.Text(raw))
 	switch {
 	case err != nil:
 		return GoogleKey{}, err

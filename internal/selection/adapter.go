@@ -1,7 +1,6 @@
 package selection
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 const (
@@ -24,7 +24,7 @@ const (
 // (vllm/plugins/lora_resolvers/filesystem_resolver.py). An adapter for another model is an error.
 func (s Spec) RewriteConfig(config []byte) ([]byte, error) {
 	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(bytes.TrimPrefix(config, []byte("\ufeff")), &fields); err != nil {
+	if err := json.Unmarshal(userinput.Text(config), &fields); err != nil {
 		return nil, fmt.Errorf("its %s is no JSON object in UTF-8: %w", ConfigFile, err)
 	}
 	var base string

@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"github.com/shoal-project/shoal/internal/source/modelhub"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 // Limits of an annotation.
@@ -55,7 +56,7 @@ var (
 // entries returns the words of each entry: a source, and then OPTION=VALUE. "include=a, b" gives two such words.
 // The text may look like a list of YAML or JSON.
 func entries(text string) (all [][]string) {
-	text = strings.TrimSpace(comment.ReplaceAllString(strings.TrimPrefix(text, "\ufeff"), " "))
+	text = strings.TrimSpace(comment.ReplaceAllString(userinput.Text(text), " "))
 	if strings.HasPrefix(text, "[") && strings.HasSuffix(text, "]") {
 		text = text[1 : len(text)-1]
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
 	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 // This file finds what the libraries will fetch when they load a model.
@@ -67,7 +68,7 @@ func (v *inventory) readNeeds(ctx context.Context) *needs {
 		if err != nil {
 			break // the packing reports that
 		}
-		switch text = bytes.TrimPrefix(text, []byte("\ufeff")); file {
+		switch text = userinput.Text(text); file {
 		case "config.yaml":
 			n.parsePyannote(text)
 		case moduleList:

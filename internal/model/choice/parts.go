@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/model"
 	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 // This file reads the lists in which a model names its parts. missingparts.go compares them with its files.
@@ -50,7 +51,7 @@ type part struct {
 
 // parseParts returns the parts that need files. name is the list's, without a folder.
 func parseParts(name string, text []byte) (parts []part, err error) {
-	text = bytes.TrimPrefix(text, []byte("\ufeff"))
+	text = userinput.Text(text)
 	if name == moduleList {
 		parts, err = parseModules(text)
 	} else {

@@ -56,9 +56,7 @@ func (s Suspicion) NeedsContent() bool { return len(s.places) > 0 && s.places[0]
 
 // Tool returns the name of the tool whose login the file holds, or "".
 func (s Suspicion) Tool(content []byte) string {
-	if text, err := userinput.Text(content); err == nil {
-		content = text
-	}
+	content = userinput.Text(content)
 	for _, at := range s.places {
 		if at.content == nil || at.content.Match(content) {
 			return at.tool

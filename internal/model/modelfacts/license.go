@@ -39,7 +39,7 @@ func licenses(card []byte, gguf weights.Contents, text []byte) []string {
 }
 
 var (
-	frontMatter = regexp.MustCompile(`(?s)\A\s*---[ \t]*\n(.*?\n)---`)
+	frontMatter = regexp.MustCompile(`(?s)\A\s*---[ \t\r]*\n(.*?\n)---`)
 	// licenseKeys matches the keys license and license_name with their values. The rest of a card is not parsed: it can
 	// be large, and is not always valid YAML.
 	licenseKeys = regexp.MustCompile(`(?m)^license(_name)?:.*\n([ \t-].*\n){0,20}`)

@@ -126,9 +126,7 @@ func (f Files) readFirst(ctx context.Context, names []string) ([]byte, error) {
 		if err != nil {
 			return nil, fmt.Errorf("read %q: %w", name, err)
 		}
-		if text, err := userinput.Text(raw); err == nil {
-			return text, nil
-		}
+		return userinput.Text(raw), nil
 	}
 	return nil, nil
 }

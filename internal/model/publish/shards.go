@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/choice"
 	"github.com/shoal-project/shoal/internal/model/weights"
 	"github.com/shoal-project/shoal/internal/stream"
+	"github.com/shoal-project/shoal/internal/text/userinput"
 )
 
 // maxShards is the highest number of files in a series. Names that claim more do not count as shards.
@@ -95,12 +96,13 @@ func (c *shardCheck) addMissing(file, by string) {
 
 // checkIndex checks the files that an index names.
 func (c *shardCheck) checkIndex(index string, text []byte) {
+	text = userinput.Text(text)
 	names, err := parseIndex(text)
 	ofWeights := weights.Named(indexName.ReplaceAllString(index, ""))
 	switch {
 	case ofWeights && errors.Is(err, io.ErrUnexpectedEOF):
 		c.refuse("%s ends in the middle: download it again", index)
-	case ofWeights && err != nil && utf8.Valid(text) && !bytes.HasPrefix(bytes.TrimLeft(text, "\ufeff \t\r\n"), []byte("{")):
+	case ofWeights && err != nil && utf8.Valid(text) && !bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")):
 		c.refuse("%s is no JSON object: it may be a web page or an error that a download has saved; download it again", index)
 	case ofWeights && err != nil:
 		c.warn("%s is not checked, because it is no valid index: %v", index, err)
@@ -139,7 +141,6 @@ func parseIndex(text []byte) ([]string, error) {
 	var index struct {
 		WeightMap fileSet `json:"weight_map"`
 	}
-	text = bytes.TrimPrefix(text, []byte("\ufeff"))
 	if err := stream.UnmarshalJSON(text, &index, maxIndexItems); err != nil {
 		if _, ok := errors.AsType[*json.SyntaxError](err); ok && endsEarly(text) {
 			err = io.ErrUnexpectedEOF

@@ -47,21 +47,11 @@ func HasSigns(name string, size int64) bool {
 	return HasHeader(name) || isBinary && size > 0 && size <= maxPage
 }
 
-func isUTF16(head []byte) bool {
-	return bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.HasPrefix(head, []byte("\xfe\xff"))
-}
-
 // asText returns the beginning of a file in UTF-8 and without outer space. ok is false if it is not text.
 func asText(head []byte) (text []byte, ok bool) {
-	switch {
-	case isUTF16(head):
-		head = head[:len(head)&^1]
-	case bytes.IndexByte(head, 0) >= 0: // userinput would take it for UTF-16 without a mark
-		return nil, false
-	}
-	text, err := userinput.Text(head)
-	text = bytes.TrimSpace(text)
-	if err != nil || bytes.ContainsFunc(text, func(r rune) bool { return r < ' ' && r != '\t' && r != '\n' }) {
+	text = bytes.TrimSpace(userinput.Text(head))
+	isControl := func(r rune) bool { return r < ' ' && r != '\t' && r != '\n' && r != '\r' }
+	if bytes.ContainsFunc(text, isControl) {
 		return nil, false
 	}
 	if document.Match(text) { // in any encoding, such as GBK

@@ -99,7 +99,8 @@ func FuzzText(f *testing.F) {
 	f.Add("model.bin", []byte("\ufeff <html>"))
 	f.Add("a.onnx", []byte(utf16Of("Not found")))
 	f.Fuzz(func(t *testing.T, name string, file []byte) {
-		if read(t, name, file).Text && !isUTF16(file) && bytes.IndexByte(file[:min(len(file), textBytes)], 0) >= 0 {
+		isUTF16 := bytes.HasPrefix(file, []byte("\xff\xfe")) || bytes.HasPrefix(file, []byte("\xfe\xff"))
+		if read(t, name, file).Text && !isUTF16 && bytes.IndexByte(file[:min(len(file), textBytes)], 0) >= 0 {
 			t.Errorf("%q is taken for text", file)
 		}
 	})

@@ -133,10 +133,7 @@ func readLogins(file string) (dockerConfig, error) {
 
 func parseLogins(raw []byte) (dockerConfig, error) {
 	var config dockerConfig
-	text, err := userinput.Text(raw)
-	if err == nil {
-		err = json.NewDecoder(bytes.NewReader(text)).Decode(&config)
-	}
+	err := json.NewDecoder(bytes.NewReader(userinput.Text(raw))).Decode(&config)
 	if err != nil && !errors.Is(err, io.EOF) { // err may quote a password
 		return dockerConfig{}, errors.New(`is not of docker's configuration format, {"auths": {"HOST": {"auth": ...}}}`)
 	}

@@ -47,10 +47,7 @@ func wrongLogin(format string, args ...any) error {
 func FromSecret(data map[string][]byte) (Login, error) {
 	values := map[string]string{}
 	for name, value := range data {
-		if text, err := userinput.Text(value); err == nil { // other fields may hold binary data
-			value = text
-		}
-		values[strings.ToUpper(name)] = string(value)
+		values[strings.ToUpper(name)] = string(userinput.Text(value))
 	}
 	inCSIDriver := map[string]string{
 		accountName: "AZURESTORAGEACCOUNTNAME", keyName: "AZURESTORAGEACCOUNTKEY", sasName: "AZURESTORAGEACCOUNTSASTOKEN",

@@ -66,10 +66,8 @@ type Pair struct{ ID, Secret string }
 func (n Names) FromSecret(data map[string][]byte) (Credentials, error) {
 	values := make(map[string]string, len(data))
 	for name, value := range data {
-		if text, err := userinput.Text(value); err == nil { // other keys may hold binary data
-			value = text
-		}
-		values[strings.ToLower(name)] = strings.TrimSpace(string(value)) // the output of `echo` ends with a newline
+		// The output of `echo` ends with a newline.
+		values[strings.ToLower(name)] = strings.TrimSpace(string(userinput.Text(value)))
 	}
 	first := func(names []string) string {
 		for _, name := range names {

@@ -75,11 +75,7 @@ func readLogins(name string) (map[string]login, error) {
 	return all, nil
 }
 
-func parseLogins(raw []byte) (map[string]login, error) {
-	text, err := userinput.Text(raw)
-	if err != nil {
-		return nil, err
-	}
+func parseLogins(text []byte) (map[string]login, error) {
 	file, err := ini.LoadSources(ini.LoadOptions{InsensitiveKeys: true, IgnoreInlineComment: true, IgnoreContinuation: true}, text)
 	if err != nil {
 		return nil, err

@@ -73,11 +73,7 @@ func expandHome(name string) (expanded string, ok bool) {
 
 // cleanToken removes what editors add to a token: a byte order mark, UTF-16 and line ends.
 func cleanToken(token string) (string, error) {
-	text, err := userinput.Text([]byte(token))
-	if err != nil {
-		return "", fmt.Errorf("the token: %w", err)
-	}
-	token = strings.TrimSpace(string(text))
+	token = strings.TrimSpace(userinput.Text(token))
 	if i := strings.IndexFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }); i >= 0 {
 		return "", fmt.Errorf("character %d of the token is a space, or not printable ASCII: copy the token again", i+1)
 	}

@@ -1,20 +1,19 @@
 // Package userinput reads the files and values that users write: settings, credentials, YAML,
 // sizes and image references. Commands and daemons call it.
 //
-// A file is read to its end or refused, never cut. Its encoding and line endings do not matter,
-// and a value keeps the spelling that it has in the file.
+// A file is read to its end or refused, never cut. It is in UTF-8, unless a byte order mark
+// says otherwise. A name keeps the spelling that it has in the file.
 package userinput
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"unicode/utf16"
 
 	"github.com/docker/go-units"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/shoal-project/shoal/internal/stream"
 )
@@ -47,47 +46,13 @@ func read(r io.Reader, name string, limit int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := Text(raw)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
-	}
-	return text, nil
+	return Text(raw), nil
 }
 
-// Text converts UTF-16 to UTF-8, removes byte order marks, and ends lines with \n. Windows
-// PowerShell writes UTF-16 when output is redirected to a file.
-func Text(raw []byte) ([]byte, error) {
-	if order := utf16Order(raw); order != nil {
-		if len(raw)%2 != 0 {
-			return nil, errors.New("the UTF-16 text ends within a character: save it as UTF-8")
-		}
-		codes := make([]uint16, len(raw)/2)
-		for i := range codes {
-			codes[i] = order.Uint16(raw[2*i:])
-		}
-		raw = []byte(string(utf16.Decode(codes)))
-	}
-	if bytes.IndexByte(raw, 0) >= 0 {
-		return nil, errors.New("the content is not text in UTF-8 or UTF-16")
-	}
-	raw = bytes.ReplaceAll(raw, []byte("\r\n"), []byte("\n"))
-	raw = bytes.ReplaceAll(raw, []byte("\r"), []byte("\n"))
-	text := raw[:0]
-	for line := range bytes.Lines(raw) { // files that were joined have a mark each
-		text = append(text, bytes.TrimLeft(line, "\ufeff")...)
-	}
-	return text, nil
-}
-
-// utf16Order returns nil unless raw begins with a byte order mark or an ASCII character in UTF-16.
-func utf16Order(raw []byte) binary.ByteOrder {
-	if len(raw) < 2 {
-		return nil
-	}
-	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
-		if first := order.Uint16(raw); first == 0xfeff || first < 0x80 {
-			return order
-		}
-	}
-	return nil
+// Text removes a byte order mark from the beginning of raw, and converts to UTF-8 if that mark says
+// UTF-16. Windows PowerShell writes such files. Without a mark, Text changes nothing.
+func Text[T string | []byte](raw T) T {
+	// The decoders never fail: they replace a damaged character.
+	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), []byte(raw))
+	return T(text)
 }

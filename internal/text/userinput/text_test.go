@@ -12,19 +12,18 @@ import (
 )
 
 func TestEncodingsGiveTheSameText(t *testing.T) {
-	random, letters := rand.New(rand.NewPCG(1, 2)), []rune("a: \né模🐟")
+	random, letters := rand.New(rand.NewPCG(1, 2)), []rune("a: \r\né模🐟")
 	for range 200 {
 		want := "#"
 		for range random.IntN(20) {
 			want += string(letters[random.IntN(len(letters))])
 		}
-		text := strings.ReplaceAll(want, "\n", []string{"\n", "\r\n", "\r", "\n\ufeff"}[random.IntN(4)])
-		text = strings.Repeat("\ufeff", random.IntN(2)) + text
+		text := "\ufeff" + want
 		little, _ := binary.Append(nil, binary.LittleEndian, utf16.Encode([]rune(text)))
 		big, _ := binary.Append(nil, binary.BigEndian, utf16.Encode([]rune(text)))
-		for _, raw := range [][]byte{[]byte(text), little, big} {
-			if got, err := Text(raw); err != nil || string(got) != want {
-				t.Fatalf("%q is read as %q, %v; want %q", raw, got, err, want)
+		for _, raw := range [][]byte{[]byte(want), []byte(text), little, big} {
+			if got := Text(raw); string(got) != want {
+				t.Fatalf("%q is read as %q, want %q", raw, got, want)
 			}
 		}
 	}
@@ -34,8 +33,8 @@ func TestRead(t *testing.T) {
 	for name, tc := range map[string]struct{ raw, want string }{
 		"at the limit":    {"12345678", "12345678"},
 		"above the limit": {"123456789", "f is larger than the limit of 8B"},
-		"cut UTF-16":      {"\xff\xfea", "f: the UTF-16 text ends within a character"},
-		"UTF-32":          {"\xff\xfe\x00\x00a\x00\x00\x00", "f: the content is not text"},
+		"cut UTF-16":      {"\xff\xfea\x00b", "a\ufffd"},
+		"no mark":         {"a\x00\xe9\x00", "a\x00\xe9\x00"},
 	} {
 		text, err := read(strings.NewReader(tc.raw), "f", 8)
 		if got := outcome(text, err); !strings.HasPrefix(got, tc.want) {
