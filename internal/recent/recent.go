@@ -3,17 +3,16 @@
 package recent
 
 import (
-	"sync"
 	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
 )
 
-// Map remembers values by key. Create it with New. It is safe for concurrent use.
+// Map remembers values by key. Create it with New. It is safe for concurrent use. Unlike the
+// library's expiring cache, it starts no goroutine, and still returns a value that is stale.
 type Map[K comparable, V any] struct {
 	keep time.Duration
-	max  int
-
-	mu sync.Mutex
-	of map[K]entry[V]
+	of   *lru.Cache[K, entry[V]]
 }
 
 type entry[V any] struct {
@@ -23,42 +22,21 @@ type entry[V any] struct {
 
 // New returns a Map for up to limit values. keep is how long a value stays fresh.
 func New[K comparable, V any](keep time.Duration, limit int) *Map[K, V] {
-	return &Map[K, V]{keep: keep, max: limit, of: map[K]entry[V]{}}
+	of, _ := lru.New[K, entry[V]](max(limit, 1)) // it fails only for a smaller limit
+	return &Map[K, V]{keep, of}
 }
 
-// Put sets the value of key. If the map is full, Put evicts all stale values. In the same pass, it evicts arbitrary
-// fresh values until an eighth of the map is free, so that such scans are rare.
-func (m *Map[K, V]) Put(key K, value V, now time.Time) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if _, known := m.of[key]; !known && len(m.of) >= m.max {
-		for old, e := range m.of {
-			if now.Sub(e.at) >= m.keep || len(m.of) >= m.max-m.max/8 {
-				delete(m.of, old)
-			}
-		}
-	}
-	m.of[key] = entry[V]{value, now}
-}
+// Put sets the value of key. If the map is full, it evicts the oldest value.
+func (m *Map[K, V]) Put(key K, value V, now time.Time) { m.of.Add(key, entry[V]{value, now}) }
 
 // Get returns the value of key. known is false if there is none, and fresh is false if it is stale.
 func (m *Map[K, V]) Get(key K, now time.Time) (value V, known, fresh bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	e, known := m.of[key]
+	e, known := m.of.Peek(key)
 	return e.value, known, known && now.Sub(e.at) < m.keep
 }
 
 // Delete removes key.
-func (m *Map[K, V]) Delete(key K) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	delete(m.of, key)
-}
+func (m *Map[K, V]) Delete(key K) { m.of.Remove(key) }
 
 // Clear removes all keys.
-func (m *Map[K, V]) Clear() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	clear(m.of)
-}
+func (m *Map[K, V]) Clear() { m.of.Purge() }

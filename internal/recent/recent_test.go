@@ -31,7 +31,7 @@ func TestMap(t *testing.T) {
 	}
 }
 
-// TestMapIsBounded: the map never has more values than its limit, and stale ones are removed first.
+// TestMapIsBounded: the map never has more values than its limit, and the oldest are removed first.
 func TestMapIsBounded(t *testing.T) {
 	m := recent.New[int, struct{}](time.Minute, 3)
 	now := time.Unix(1000, 0)
@@ -48,28 +48,9 @@ func TestMapIsBounded(t *testing.T) {
 			t.Fatalf("after %d: %d are known, the last one: %t", i, count, known)
 		}
 	}
-	m.Put(1000, struct{}{}, now)
-	m.Put(1001, struct{}{}, now.Add(time.Hour))
-	if _, known, _ := m.Get(1000, now); known {
-		t.Error("a stale value stayed in a full map")
-	}
-}
-
-// TestFullMapFreesAnEighth: a full map removes many values at once, so that it is not searched for each new key.
-func TestFullMapFreesAnEighth(t *testing.T) {
-	const limit = 800
-	m := recent.New[int, struct{}](time.Minute, limit)
-	now := time.Unix(1000, 0)
-	for i := range limit + 1 {
-		m.Put(i, struct{}{}, now)
-	}
-	count := 0
-	for i := range limit + 1 {
-		if _, known, _ := m.Get(i, now); known {
-			count++
+	for key, want := range map[int]bool{96: false, 97: true, 98: true, 99: true} {
+		if _, known, _ := m.Get(key, now); known != want {
+			t.Errorf("%d is known: %t", key, known)
 		}
-	}
-	if count > limit*7/8 || count < limit*3/4 {
-		t.Errorf("%d of %d are left", count, limit)
 	}
 }
