@@ -2,6 +2,7 @@ package packing
 
 import (
 	"encoding/json"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"maps"
 	"slices"
@@ -37,19 +38,16 @@ func ReadPodPatch(file string) (PodPatch, error) {
 }
 
 func newPodPatch(document userinput.Value) (PodPatch, error) {
-	pod, err := userinput.Decode[corev1.PodTemplateSpec](document) // refuses misspelt fields
+	raw, pod, err := userinput.Object[corev1.PodTemplateSpec](document, jsonv2.RejectUnknownMembers(true))
 	if err != nil {
 		return PodPatch{}, err
 	}
-	var patch PodPatch
+	patch := PodPatch{raw: raw}
 	for _, c := range pod.Spec.Containers {
 		if c.Name != containerName { // a second container would keep the Job from ending
 			return PodPatch{}, fmt.Errorf("container %q: the only container is called %s", c.Name, containerName)
 		}
 		patch.args = c.Args
-	}
-	if patch.raw, err = userinput.JSON[corev1.PodTemplateSpec](document); err != nil {
-		return PodPatch{}, err
 	}
 	return patch, patch.apply(&corev1.PodTemplateSpec{Spec: newPodSpec("", jobTask{}, JobConfig{})})
 }

@@ -73,7 +73,7 @@ func TestWrongPodPatch(t *testing.T) {
 		"spec: {toleration: []}":              "toleration",
 		"spec: {containers: [{name: proxy}]}": "the only container is called pack",
 		"spec: {containers: null}":            "needs its container pack",
-		"spec:\n  volumes:\n  -\n":            "line 3: spec.volumes: item 1 is empty",
+		"spec:\n  volumes:\n  -\n":            "line 3: item 1 is empty",
 	} {
 		if _, err := readPatch(t, text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)

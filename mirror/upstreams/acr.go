@@ -15,12 +15,12 @@ import (
 // ACRSettings is an instance of Alibaba Cloud Container Registry.
 type ACRSettings struct {
 	// InstanceID is the identifier of the instance, cri-....
-	InstanceID string `json:"instanceId"`
+	InstanceID string `yaml:"instanceId"`
 	// Region is the region of the instance. The default follows from the registry's host name.
-	Region string `json:"region"`
+	Region string `yaml:"region"`
 	// Endpoint is the address of ACR's OpenAPI, http(s)://HOST[:PORT]. The default is the endpoint of the region, inside the VPC
 	// if the registry is reached there.
-	Endpoint string `json:"endpoint"`
+	Endpoint string `yaml:"endpoint"`
 }
 
 // Opener opens upstreams, and keeps the logins to ACR until Close.

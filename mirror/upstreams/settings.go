@@ -23,27 +23,27 @@ import (
 // Entry is one registry, as a value of the flag --upstream describes it.
 type Entry struct {
 	// Name is the registry's HOST[:PORT] in image references.
-	Name string `json:"name"`
+	Name string `yaml:"name"`
 	// Address is where the registry is reached, as http(s)://HOST[:PORT][/PATH]. The path precedes the names of
 	// repositories, without a leading /v2. The default is https://NAME.
-	Address string `json:"address"`
+	Address string `yaml:"address"`
 	// CA is a file of certificate authorities that are trusted in addition to the system's.
-	CA string `json:"ca"`
+	CA string `yaml:"ca"`
 	// ClientCert and ClientKey are files in PEM for a registry that demands a client certificate. ClientKey defaults to
 	// the same file. Each connection reads them again. All requests show the certificate, also those for Pods.
-	ClientCert string `json:"clientCert"`
-	ClientKey  string `json:"clientKey"`
+	ClientCert string `yaml:"clientCert"`
+	ClientKey  string `yaml:"clientKey"`
 	// Insecure accepts any certificate.
-	Insecure bool `json:"insecure"`
+	Insecure bool `yaml:"insecure"`
 	// Credentials is a file in the format of docker's configuration, such as a mounted pull Secret. It is read again when it
 	// changes. Without Credentials, ACR and ECR, a mirror with a tracker and certificates reads its user's docker configuration.
-	Credentials string `json:"credentials"`
+	Credentials string `yaml:"credentials"`
 	// ACRSettings gets temporary credentials for an instance of Alibaba Cloud Container Registry.
-	ACR *ACRSettings `json:"acr"`
+	ACR *ACRSettings `yaml:"acr"`
 	// ECR gets temporary credentials for a registry of Amazon ECR, with the role of the mirror.
-	ECR bool `json:"ecr"`
+	ECR bool `yaml:"ecr"`
 	// Rate limits how many bytes of blobs are read per second, such as 200MiB. The default is no limit.
-	Rate string `json:"rate"`
+	Rate string `yaml:"rate"`
 }
 
 // Parse reads a value of --upstream: NAME, NAME=http(s)://HOST[:PORT][/PATH], or a YAML object with the fields of Entry.

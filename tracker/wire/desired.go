@@ -8,14 +8,15 @@ import (
 	"slices"
 )
 
-// Desired is the desired set of one cluster.
+// Desired is the desired set of one cluster. The command shoal desired reads it from YAML, in which
+// a field without a tag has its name in lower case.
 type Desired struct {
 	Models []DesiredModel `json:"models"`
 	// Registries lists the host[:port] of every registry from which the cluster's replicas come. Mirrors may read these
 	// registries in addition to the configured ones. The list includes registries of models that no node preloads.
 	Registries []string `json:"registries,omitempty"`
 	// PodImages are the container images of the Pods that wait for a model, by node. They give no right to read anything.
-	PodImages map[string][]string `json:"podImages,omitempty"`
+	PodImages map[string][]string `json:"podImages,omitempty" yaml:"podImages"`
 	// Unfinished are models that are still being packed or copied. Nodes fetch their finished layers, and show them to
 	// nobody. The digest in a Reference is that of a file table with these layers, which no manifest lists. Besides it,
 	// only Name, Nodes, Requested, SignedFor, Priority and Login count.
@@ -28,10 +29,10 @@ type DesiredModel struct {
 	Name string `json:"name"`
 	// Namespace, ObjectName and Labels are those of the model's ModelDistribution. Volumes select models by them.
 	Namespace  string            `json:"namespace,omitempty"`
-	ObjectName string            `json:"objectName,omitempty"`
+	ObjectName string            `json:"objectName,omitempty" yaml:"objectName"`
 	Labels     map[string]string `json:"labels,omitempty"`
 	// ObjectCreated is when that object was created, in Unix nanoseconds. It is 0 if that is not known.
-	ObjectCreated int64 `json:"objectCreated,omitempty"`
+	ObjectCreated int64 `json:"objectCreated,omitempty" yaml:"objectCreated"`
 	// Created is when the model was created, in Unix seconds. Beyond its limit, the tracker refuses
 	// the newest models.
 	Created int64 `json:"created,omitempty"`
@@ -48,19 +49,19 @@ type DesiredModel struct {
 	// Nodes lists the nodes that preload the model. An empty list means none.
 	Nodes []string `json:"nodes,omitempty"`
 	// AllNodes means that every node preloads the model, including nodes that join later.
-	AllNodes bool `json:"allNodes,omitempty"`
+	AllNodes bool `json:"allNodes,omitempty" yaml:"allNodes"`
 	// NodeCount is how many of Nodes preload the model. The tracker chooses them, and replaces a node that is lost or
 	// cannot store the model. 0 means all of them.
-	NodeCount int `json:"nodeCount,omitempty"`
+	NodeCount int `json:"nodeCount,omitempty" yaml:"nodeCount"`
 	// Requested lists further nodes that fetch the model, because Pods wait for it. They do not count as preloading it.
 	Requested []string `json:"requested,omitempty"`
 	// Awaited means that the node is among Requested. The tracker sets it in its answers to nodes.
 	Awaited bool `json:"awaited,omitempty"`
 	// ImageVolume means that Pods mount the model as an image volume. Nodes give its layers to their containerd.
-	ImageVolume bool `json:"imageVolume,omitempty"`
+	ImageVolume bool `json:"imageVolume,omitempty" yaml:"imageVolume"`
 	// SignedFor is the namespace whose signature rule a node applies before it preloads the model. It has no effect on
 	// mounts: there, the Pod's namespace counts.
-	SignedFor string `json:"signedFor,omitempty"`
+	SignedFor string `json:"signedFor,omitempty" yaml:"signedFor"`
 	// Paused means that no further node fetches the model. Nodes that have it keep it.
 	Paused bool `json:"paused,omitempty"`
 	// Priority orders the models of a node. Models with a higher priority come first.
@@ -76,7 +77,7 @@ type DesiredModel struct {
 	// Images are container images that nodes fetch with the model. All nodes of the cluster may read them.
 	Images []string `json:"images,omitempty"`
 	// ImageLogins are like Login, for each of Images that has one.
-	ImageLogins map[string]Login `json:"imageLogins,omitempty"`
+	ImageLogins map[string]Login `json:"imageLogins,omitempty" yaml:"imageLogins"`
 }
 
 // Equal is a faster reflect.DeepEqual, which would need 100 ms for 200 models with 5,000 nodes each.
@@ -100,9 +101,9 @@ type Login struct {
 	Password string `json:"password,omitempty"`
 	// ACRInstance is the ID of an instance of Alibaba Cloud Container Registry. If Username is empty, the mirror uses
 	// its own role to get a temporary token for this instance.
-	ACRInstance string `json:"acrInstance,omitempty"`
+	ACRInstance string `json:"acrInstance,omitempty" yaml:"acrInstance"`
 	// ECRRole lets the mirror use its own role for a registry of Amazon ECR, if Username is empty.
-	ECRRole bool `json:"ecrRole,omitempty"`
+	ECRRole bool `json:"ecrRole,omitempty" yaml:"ecrRole"`
 }
 
 // String hides the password.

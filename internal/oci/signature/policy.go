@@ -1,12 +1,13 @@
 package signature
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
+
+	"go.yaml.in/yaml/v4"
 
 	"github.com/shoal-project/shoal/internal/text/userinput"
 )
@@ -29,17 +30,17 @@ type Rule struct {
 
 // policySpec is the chart's value "signatures".
 type policySpec struct {
-	Rules       []ruleSpec      `json:"rules"`
-	TrustedRoot string          `json:"trustedRoot"`
-	Signing     json.RawMessage `json:"signing"` // the hub gets it as flags
+	Rules       []ruleSpec `yaml:"rules"`
+	TrustedRoot string     `yaml:"trustedRoot"`
+	Signing     yaml.Node  `yaml:"signing"` // the hub gets it as flags
 }
 
 type ruleSpec struct {
-	Namespaces        []string       `json:"namespaces"`
-	Mode              string         `json:"mode"`
-	Keys              []string       `json:"keys"`
-	Identities        []identitySpec `json:"identities"`
-	AllowImageVolumes bool           `json:"allowImageVolumes"`
+	Namespaces        []string       `yaml:"namespaces"`
+	Mode              string         `yaml:"mode"`
+	Keys              []string       `yaml:"keys"`
+	Identities        []identitySpec `yaml:"identities"`
+	AllowImageVolumes bool           `yaml:"allowImageVolumes"`
 }
 
 // LoadPolicy reads a file for ParsePolicy. It returns nil if file is "".

@@ -113,9 +113,9 @@ func algorithmsOf(public crypto.PublicKey) ([]sigstore.Verifier, error) {
 }
 
 type identitySpec struct {
-	Issuer         string `json:"issuer"`
-	Subject        string `json:"subject"`
-	SubjectPattern string `json:"subjectPattern"`
+	Issuer         string `yaml:"issuer"`
+	Subject        string `yaml:"subject"`
+	SubjectPattern string `yaml:"subjectPattern"`
 }
 
 // identity is a trusted keyless signer.

@@ -1,20 +1,20 @@
 package userinput
 
 import (
-	"encoding/json"
+	"cmp"
+	"errors"
 	"fmt"
-	"math"
-	"reflect"
-	"slices"
-	"strconv"
+	"regexp"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v4/plugin/loaderlimits"
 )
 
-// Value is a part of a YAML document. The Go type that receives it decides what it means: 1.10, 010
-// and no stay as they are in a string, although YAML takes them for 1.1, 8 and false.
+// Value is a part of a YAML document.
 type Value struct{ node *yaml.Node }
+
+func valueOf(n *yaml.Node) Value { return Value{cmp.Or(n.Alias, n)} }
 
 // Line returns the line of the file on which v begins.
 func (v Value) Line() int { return v.node.Line }
@@ -28,6 +28,8 @@ func (v Value) String() string {
 	return v.node.Value
 }
 
+func (v Value) isNull() bool { return v.node.ShortTag() == "!!null" }
+
 // Items returns the items of a list. Any other value is its own only item.
 func (v Value) Items() []Value {
 	if v.node.Kind != yaml.SequenceNode {
@@ -35,7 +37,7 @@ func (v Value) Items() []Value {
 	}
 	items := make([]Value, len(v.node.Content))
 	for i, n := range v.node.Content {
-		items[i] = Value{n}
+		items[i] = valueOf(n)
 	}
 	return items
 }
@@ -43,174 +45,79 @@ func (v Value) Items() []Value {
 // Fields returns the values of an object by their keys.
 func (v Value) Fields() (map[string]Value, error) {
 	if v.node.Kind != yaml.MappingNode {
-		return nil, v.want("an object (key: value)")
+		return nil, fmt.Errorf("line %d: %s", v.Line(), wantObject)
 	}
-	fields := map[string]Value{}
-	for pair := range slices.Chunk(v.node.Content, 2) {
-		fields[pair[0].Value] = Value{pair[1]}
+	nodes, err := Decode[map[string]yaml.Node](v)
+	fields := make(map[string]Value, len(nodes))
+	for key, n := range nodes {
+		fields[key] = valueOf(&n)
 	}
-	return fields, nil
+	return fields, err
 }
 
-// YAML returns v as a YAML text, in which each value has its spelling.
-func (v Value) YAML() ([]byte, error) { return yaml.Marshal(v.node) }
-
-func (v Value) isNull() bool { return v.node.ShortTag() == "!!null" }
-
-// want does not quote the value, which may be a password.
-func (v Value) want(what string) error { return fmt.Errorf("line %d: want %s", v.Line(), what) }
-
-// Decode returns v as a T, whose fields have JSON tags. It refuses fields that T does not have.
-func Decode[T any](v Value) (T, error) {
-	var result T
-	raw, err := converter{}.marshal(v, reflect.TypeFor[T]())
-	if err == nil {
-		err = json.Unmarshal(raw, &result)
-	}
-	return result, err
+// Decode returns v as a T, whose fields have YAML tags. It refuses fields that T does not have.
+// 1.10, 010 and no stay as they are in a string, although YAML takes them for 1.1, 8 and false.
+func Decode[T any](v Value) (result T, err error) {
+	// ParseYAML has checked keys and aliases. The library's limit would refuse 200 models that share
+	// a list of 2,000 nodes.
+	err = v.node.Load(&result, yaml.WithKnownFields(), yaml.WithUniqueKeys(false),
+		yaml.WithPlugin(loaderlimits.New(loaderlimits.AliasNone())))
+	return result, reword(err, v.node)
 }
 
-// JSON returns v as JSON with the types of T's fields. It is for a server such as Kubernetes: it
-// keeps fields that T does not have. Like kubectl, it refuses a number or a boolean for a string.
-// It also refuses an empty item in a list of objects, on which a strategic merge would panic.
-func JSON[T any](v Value) ([]byte, error) {
-	return converter{forServer: true}.marshal(v, reflect.TypeFor[T]())
+// These messages of the library name Go's types, and quote a value, which may be a password.
+var (
+	unknownField = regexp.MustCompile(`(?s)^field (.*) not found in type`)
+	wrongType    = regexp.MustCompile(`(?s)^cannot construct .* into (.*)`)
+)
+
+// reword returns the first error of the library in the words of the file.
+func reword(err error, root *yaml.Node) error {
+	e, ok := errors.AsType[*yaml.LoadError](err)
+	if !ok {
+		return err
+	}
+	message := e.Message
+	if m := unknownField.FindStringSubmatch(message); m != nil {
+		message = fmt.Sprintf("unknown field %.100q", m[1])
+	} else if m := wrongType.FindStringSubmatch(message); m != nil {
+		message = keyAt(root, e.Mark) + want(m[1])
+	} else if begin := e.ContextMark.Line; begin > 0 && begin != e.Mark.Line {
+		message += fmt.Sprintf(", %s from line %d", e.ContextMsg, begin)
+	}
+	if e.Mark.Line == 0 {
+		return errors.New(message)
+	}
+	return fmt.Errorf("line %d: %s", e.Mark.Line, message)
 }
 
-// converter turns YAML into the values of encoding/json.
-type converter struct {
-	forServer bool   // see JSON
-	path      string // of the value, such as spec.modelName
+// keyAt returns "KEY: " for the field in n whose value begins at mark, or "".
+func keyAt(n *yaml.Node, mark yaml.Mark) string {
+	for i, child := range n.Content {
+		isValue := n.Kind == yaml.MappingNode && i%2 == 1
+		if isValue && child.Line == mark.Line && child.Column == mark.Column {
+			return fmt.Sprintf("%.100s: ", n.Content[i-1].Value)
+		}
+		if key := keyAt(child, mark); key != "" {
+			return key
+		}
+	}
+	return ""
 }
 
-// errorAt adds the line and the path to a message.
-func (c converter) errorAt(v Value, format string, args ...any) error {
-	if c.path == "" {
-		return fmt.Errorf("line %d: %s", v.Line(), fmt.Sprintf(format, args...))
-	}
-	return fmt.Errorf("line %d: %s: %s", v.Line(), c.path, fmt.Sprintf(format, args...))
-}
+const wantObject = "want an object (key: value)"
 
-var unknownType = reflect.TypeFor[any]()
-
-func (c converter) marshal(v Value, t reflect.Type) ([]byte, error) {
-	converted, err := c.convert(v, t)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(converted)
-}
-
-func (c converter) convert(v Value, t reflect.Type) (any, error) {
-	if t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	if reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()) {
-		t = unknownType // such as a time, which is a struct in Go and a string in JSON
-	}
+// want says what to write for a Go type, or for its kind.
+func want(goType string) string {
 	switch {
-	case v.isNull():
-		return nil, nil
-	case t.Kind() == reflect.Slice:
-		return c.list(v, t.Elem())
-	case t.Kind() == reflect.Struct, t.Kind() == reflect.Map:
-		return c.object(v, t)
-	case v.node.Kind == yaml.ScalarNode:
-		return c.scalar(v, t)
-	case t != unknownType:
-		return nil, c.errorAt(v, "want a single value, not a list or an object")
-	case v.node.Kind == yaml.SequenceNode:
-		return c.list(v, t)
+	case goType == "string":
+		return "want a single value, not a list or an object"
+	case goType == "bool":
+		return "want true or false"
+	case strings.HasPrefix(goType, "int"):
+		return fmt.Sprintf("want a whole number (%s), without quotes or a leading zero", goType)
+	case strings.HasPrefix(goType, "[]"), goType == "slice":
+		return "want a list, such as [a, b]"
 	}
-	return c.object(v, t)
-}
-
-func (c converter) list(v Value, item reflect.Type) (items []any, err error) {
-	if v.node.Kind != yaml.SequenceNode {
-		return nil, c.errorAt(v, "want a list, such as [a, b]")
-	}
-	items = make([]any, len(v.node.Content))
-	needsObjects := c.forServer && item.Kind() == reflect.Struct
-	for i, n := range v.node.Content {
-		if needsObjects && (Value{n}).isNull() {
-			return nil, c.errorAt(Value{n}, "item %d is empty: fill it in or remove it", i+1)
-		}
-		if items[i], err = c.convert(Value{n}, item); err != nil {
-			return nil, err
-		}
-	}
-	return items, nil
-}
-
-func (c converter) object(v Value, t reflect.Type) (fields map[string]any, err error) {
-	if v.node.Kind != yaml.MappingNode {
-		return nil, c.errorAt(v, "want an object (key: value)")
-	}
-	fields = map[string]any{}
-	for pair := range slices.Chunk(v.node.Content, 2) {
-		key := pair[0]
-		name, typ, known := c.findField(t, key.Value)
-		if !known && !c.forServer {
-			return nil, c.errorAt(Value{key}, "unknown field %q", key.Value)
-		}
-		if _, twice := fields[name]; twice {
-			return nil, c.errorAt(Value{key}, "key %q already set", name)
-		}
-		inner := converter{c.forServer, strings.TrimPrefix(fmt.Sprintf("%s.%.100s", c.path, name), ".")}
-		if fields[name], err = inner.convert(Value{pair[1]}, typ); err != nil {
-			return nil, err
-		}
-	}
-	return fields, nil
-}
-
-// findField returns the field of t for a key. Decode ignores case, as encoding/json does.
-func (c converter) findField(t reflect.Type, key string) (name string, typ reflect.Type, known bool) {
-	if t.Kind() == reflect.Map {
-		return key, t.Elem(), true
-	}
-	if t.Kind() != reflect.Struct {
-		return key, unknownType, true
-	}
-	for f := range t.Fields() {
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		if name == "" && f.Anonymous {
-			if name, typ, known := c.findField(f.Type, key); known {
-				return name, typ, true
-			}
-		} else if name == key || !c.forServer && strings.EqualFold(name, key) {
-			return name, f.Type, true
-		}
-	}
-	return key, unknownType, false
-}
-
-func (c converter) scalar(v Value, t reflect.Type) (any, error) {
-	text := v.node.Value
-	needsQuotes := slices.Contains([]string{"!!int", "!!float", "!!bool"}, v.node.ShortTag())
-	switch {
-	case t.Kind() == reflect.String && c.forServer && needsQuotes:
-		return nil, c.errorAt(v, "expected string, got %s: write %q", text, text)
-	case t.Kind() == reflect.Bool:
-		switch strings.ToLower(text) {
-		case "true", "yes", "y", "on":
-			return true, nil
-		case "false", "no", "n", "off":
-			return false, nil
-		}
-		return nil, c.errorAt(v, "want true or false")
-	case reflect.Zero(t).CanInt():
-		if n, err := strconv.ParseInt(text, 10, t.Bits()); err == nil {
-			return n, nil
-		}
-		var n float64 // such as 1e3, 1_000 or 0x10
-		if v.node.Decode(&n) != nil || n != math.Trunc(n) || math.Abs(n) >= math.Ldexp(1, t.Bits()-1) {
-			return nil, c.errorAt(v, "want a whole number of at most %d bits", t.Bits())
-		}
-		return int64(n), nil
-	case t.Kind() != reflect.String && v.node.Style == 0 && json.Valid([]byte(text)):
-		return json.RawMessage(text), nil
-	}
-	err := v.node.Decode(&text) // it changes only !!binary
-	return text, err
+	return wantObject
 }

@@ -2,7 +2,6 @@ package userinput
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -11,7 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 const (
@@ -59,8 +58,8 @@ func ParseYAML(text []byte) ([]Document, error) {
 		return nil, err
 	}
 	var documents []Document
-	var e expansion
-	decoder := yaml.NewDecoder(bytes.NewReader(replaceJSONEscapes(text)))
+	var c checker
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	for number := 1; ; number++ {
 		var root yaml.Node
 		err := decoder.Decode(&root)
@@ -68,32 +67,16 @@ func ParseYAML(text []byte) ([]Document, error) {
 			return documents, nil
 		}
 		if err != nil {
-			return nil, fmt.Errorf("document %d: %w%s", number, err, pasteHint(text))
+			return nil, fmt.Errorf("document %d: %w%s", number, reword(err, &root), pasteHint(text))
 		}
-		if err := e.expand(&root, 0); err != nil {
+		v := valueOf(root.Content[0])
+		if err := c.check(v, 0); err != nil {
 			return nil, fmt.Errorf("document %d: %w", number, err)
 		}
-		if v := (Value{root.Content[0]}); !v.isNull() {
+		if !v.isNull() {
 			documents = append(documents, Document{v, number})
 		}
 	}
-}
-
-// jsonEscape also matches an escaped backslash, so that its second half begins no escape.
-var jsonEscape = regexp.MustCompile(`\\[\\/]|\\u[dD][89abAB]..\\u[dD]...`)
-
-// replaceJSONEscapes replaces the escapes of JSON that the parser lacks: \/ and surrogate pairs.
-func replaceJSONEscapes(text []byte) []byte {
-	if !json.Valid(text) {
-		return text
-	}
-	return jsonEscape.ReplaceAllFunc(text, func(escape []byte) []byte {
-		var character string
-		if escape[1] == '\\' || json.Unmarshal(fmt.Appendf(nil, `"%s"`, escape), &character) != nil {
-			return escape
-		}
-		return []byte(character)
-	})
 }
 
 // pasteHint names a likely cause of a syntax error in text that was copied from a web page.
@@ -119,8 +102,12 @@ func checkLines(text []byte) error {
 	number, values := 0, 0
 	for line := range bytes.Lines(text) {
 		number++
-		if !utf8.Valid(line) {
+		if !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0 {
 			return fmt.Errorf("line %d: unknown encoding: save the file as UTF-8", number)
+		}
+		if bytes.ContainsRune(line, '\ufeff') { // the parser can take it for a part of a name
+			return fmt.Errorf("line %d: a byte order mark is within the text: "+
+				"save files without one before you join them", number)
 		}
 		for i, c := range line {
 			isItem := c == '-' && (i+1 == len(line) || line[i+1] <= ' ' || line[i+1] >= utf8.RuneSelf)
@@ -136,63 +123,55 @@ func checkLines(text []byte) error {
 	return nil
 }
 
-// expansion counts what a file contains once its aliases are replaced.
-type expansion struct{ nodes, bytes int }
+// checker refuses what the library would misread, or could not read in bounded time and memory.
+type checker struct {
+	nodes, bytes int // so far, with those of each alias
+}
 
-// expand replaces the aliases and merge keys in n.
-func (e *expansion) expand(n *yaml.Node, depth int) error {
-	if n.Kind == yaml.AliasNode {
-		*n = *n.Alias
-	}
-	e.nodes++
-	e.bytes += len(n.Value)
+func (c *checker) check(v Value, depth int) error {
+	n := v.node
+	c.nodes++
+	c.bytes += len(n.Value)
 	switch {
 	case depth > maxDepth:
 		return fmt.Errorf("line %d: values are nested more than %d levels deep", n.Line, maxDepth)
-	case e.nodes > 2*maxValues || e.bytes > 4*MaxObjects: // a value can have a key
+	case c.nodes > 2*maxValues || c.bytes > 4*MaxObjects: // a value can have a key
 		return fmt.Errorf("line %d: the file is too large once its aliases are expanded", n.Line)
 	case n.Style&yaml.TaggedStyle != 0 && !strings.HasPrefix(n.Tag, "!!"):
 		return fmt.Errorf("line %d: put a value that begins with ! in quotes", n.Line)
-	}
-	for _, child := range n.Content {
-		if err := e.expand(child, depth+1); err != nil {
+	case n.Kind == yaml.MappingNode:
+		if err := checkFields(n); err != nil {
 			return err
 		}
 	}
-	if n.Kind == yaml.MappingNode {
-		return mergeKeys(n)
+	for i, child := range n.Content {
+		// The library would drop an empty item, and a strategic merge would panic.
+		if n.Kind == yaml.SequenceNode && valueOf(child).isNull() {
+			return fmt.Errorf("line %d: item %d is empty: fill it in or remove it", child.Line, i+1)
+		}
+		if err := c.check(valueOf(child), depth+1); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// mergeKeys checks the keys of an object, and adds the missing ones from the objects after "<<".
-func mergeKeys(n *yaml.Node) error {
-	var content, defaults []*yaml.Node
+var leadingZero = regexp.MustCompile(`^[-+]?0[0-9_]+$`)
+
+// checkFields also replaces the library's search for equal keys, which compares each with all.
+func checkFields(object *yaml.Node) error {
 	seen := map[string]bool{}
-	for pair := range slices.Chunk(n.Content, 2) {
-		switch key := pair[0]; {
-		case key.Kind != yaml.ScalarNode:
-			return Value{key}.want("a name as the key")
-		case key.ShortTag() == "!!merge":
-			for _, other := range (Value{pair[1]}).Items() {
-				if other.node.Kind != yaml.MappingNode {
-					return other.want("an object after <<")
-				}
-				defaults = append(defaults, other.node.Content...)
-			}
+	for pair := range slices.Chunk(object.Content, 2) {
+		key, value := pair[0], pair[1]
+		switch {
+		case key.Kind != yaml.ScalarNode || valueOf(key).isNull():
+			return fmt.Errorf("line %d: want a name as the key", key.Line)
 		case seen[key.Value]:
 			return fmt.Errorf("line %d: key %q already set", key.Line, key.Value)
-		default:
-			seen[key.Value] = true
-			content = append(content, pair...)
+		case leadingZero.MatchString(value.Value) && key.Value != "mode" && key.Value != "defaultMode":
+			value.Tag = "!!str" // as a number, 010 would be 8. Only the modes of a Pod's files mean that
 		}
+		seen[key.Value] = true
 	}
-	for pair := range slices.Chunk(defaults, 2) {
-		if !seen[pair[0].Value] {
-			seen[pair[0].Value] = true
-			content = append(content, pair...)
-		}
-	}
-	n.Content = content
 	return nil
 }

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -48,7 +47,7 @@ func variable(flag string) string {
 }
 
 // trimVariable removes what a variable gets from the file or the Secret that it was read from.
-func trimVariable(value string) string { return strings.Trim(value, "\ufeff\r\n") }
+func trimVariable(value string) string { return strings.Trim(userinput.Text(value), "\r\n") }
 
 // readConfig reads the file of --config. It returns the values of each flag in the file; a list has several.
 func readConfig(flags *pflag.FlagSet, env func(string) (string, bool)) (map[string][]string, error) {
@@ -109,19 +108,21 @@ func isRepeatable(f *pflag.Flag) bool {
 	return isList || f.Value.Type() == "stringToString"
 }
 
-// onCommandLine returns a value of the file as f takes it on the command line. An object becomes
-// JSON.
+// onCommandLine returns a value of the file as f takes it on the command line. An object stays YAML.
 func onCommandLine(f *pflag.Flag, v userinput.Value) (string, error) {
 	if _, err := v.Fields(); err == nil && isRepeatable(f) {
-		raw, err := userinput.JSON[json.RawMessage](v)
-		return string(raw), err
+		text, err := v.YAML()
+		return strings.TrimSpace(string(text)), err
 	}
 	switch f.Value.Type() { // the flag itself judges what is not a boolean or a number of YAML
 	case "bool":
 		if on, err := userinput.Decode[*bool](v); err == nil && on != nil {
 			return strconv.FormatBool(*on), nil
 		}
-	case "int", "bytes":
+	case "int", "int32", "int64", "bytes":
+		if n, err := strconv.ParseInt(v.String(), 10, 64); err == nil { // the flag takes 010 for 8
+			return strconv.FormatInt(n, 10), nil
+		}
 		if n, err := userinput.Decode[*int64](v); err == nil && n != nil {
 			return strconv.FormatInt(*n, 10), nil
 		}

@@ -44,7 +44,7 @@ func TestFlagsThenEnvironmentThenFile(t *testing.T) {
 	}
 	for name, want := range map[string]string{
 		"listen": "127.0.0.1:1", "dir": "/from/env", "keep-free": "2GiB", "layers": "7", "zone": "", "quota": "500000000000",
-		"upstream": `[a,"{""name"":""b"",""rate"":""1MiB""}"]`,
+		"upstream": `[a,"{""name"": b, ""rate"": 1MiB}"]`,
 	} {
 		if got := flags.Lookup(name).Value.String(); got != want {
 			t.Errorf("%s is %q, want %q", name, got, want)
@@ -55,7 +55,7 @@ func TestFlagsThenEnvironmentThenFile(t *testing.T) {
 func TestWrongSettings(t *testing.T) {
 	for name, c := range map[string]struct{ text, env, want string }{
 		"unknown flag":     {text: "listn: x", want: `no flag "listn"`},
-		"not YAML":         {text: "{", want: "yaml"},
+		"not YAML":         {text: "{", want: "did not find expected"},
 		"two values":       {text: "dir: a\n---\ndir: b", want: "line 3: dir takes only one value"},
 		"an object":        {text: "dir: {a: b}", want: "dir: line 1: want a single value"},
 		"too large":        {text: strings.Repeat("#", 1<<20+1), want: "limit of 1MiB"},

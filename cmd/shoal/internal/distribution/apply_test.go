@@ -28,7 +28,7 @@ func TestReadFile(t *testing.T) {
 		{"no name", kindLines, "stdin, document 1: metadata.name is missing"},
 		{"another kind", "---\n" + kindLines + "metadata: {name: a}\n---\nkind: Secret\napiVersion: v1\n", `stdin, document 2: it is apiVersion "v1", kind "Secret"`},
 		{"no object", "- a\n", "stdin, document 1: not a Kubernetes object"},
-		{"no YAML", "a: [", "stdin, document 1: yaml: line 1"},
+		{"no YAML", "a: [", "stdin, document 1: line "},
 		{"a field twice", kindLines + "metadata: {name: a}\nkind: B", `"kind" already set`},
 		{"an object twice", kindLines + "metadata: {name: a}\n---\n" + kindLines + "metadata: {name: a, namespace: default}", "default/a is in the file twice"},
 	} {

@@ -253,8 +253,8 @@ func TestWhatCannotBeMigrated(t *testing.T) {
 		{server + "---\n" + strings.Replace(server, "name: app}", "name: other}", 1), Options{}, "name one, such as deployment/app or deployment/other"},
 		{server + "---\n{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: m-v1}}", Options{}, "the claim m-v1 exists"},
 		{deployment("containers: [{name: app, args: [8000]}]"), Options{}, `line 4: spec.template.spec.containers.args: expected string, got 8000`},
-		{strings.Replace(server, "name: app, ", "name: app, volumeMounts: [null], ", 1), Options{}, "line 4: spec.template.spec.containers.volumeMounts: item 1 is empty"},
-		{strings.Replace(data, "volumes: [", "volumes: [null, ", 1), Options{Volume: "v"}, "line 4: spec.template.spec.volumes: item 1 is empty"},
+		{strings.Replace(server, "name: app, ", "name: app, volumeMounts: [null], ", 1), Options{}, "line 4: item 1 is empty"},
+		{strings.Replace(data, "volumes: [", "volumes: [null, ", 1), Options{Volume: "v"}, "line 4: item 1 is empty"},
 		{deployment(""), Options{}, "containers is missing"},
 		{"a: b", Options{}, "line 1: the object has no kind"},
 	} {

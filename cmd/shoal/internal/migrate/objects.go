@@ -41,7 +41,7 @@ const (
 // kinds has the version of each kind, and a function that names the line of a wrong value.
 var kinds = map[string]struct {
 	version schema.GroupVersion
-	check   func(userinput.Value) ([]byte, error)
+	toJSON  func(userinput.Value) ([]byte, error)
 }{
 	kindDeployment:   {appsv1.SchemeGroupVersion, userinput.JSON[appsv1.Deployment]},
 	kindStatefulSet:  {appsv1.SchemeGroupVersion, userinput.JSON[appsv1.StatefulSet]},
@@ -161,10 +161,8 @@ func (f file) add(v userinput.Value, namespace string) error {
 		return nil
 	}
 	o := new(object)
-	_, err = known.check(v)
-	text, yamlErr := v.YAML()
-	raw, jsonErr := yaml.YAMLToJSON(text) // as kubectl does it: the mode 0644 is octal
-	if err := cmp.Or(err, yamlErr, jsonErr, kubejson.Unmarshal(raw, &o.Object)); err != nil {
+	raw, err := known.toJSON(v)
+	if err := cmp.Or(err, kubejson.Unmarshal(raw, &o.Object)); err != nil {
 		return err
 	}
 	switch other := f[reference{kind, o.GetName()}]; {
