@@ -9,9 +9,6 @@ hooks: [tools/site/hooks.py]
 validation: {omitted_files: warn, anchors: warn, unrecognized_links: warn}
 not_in_nav: |
   /adr/0*.md
-  /controller.md
-  /members.md
-  /metrics.md
 
 theme:
   name: material
@@ -112,6 +109,7 @@ nav:
   - Security: security.md
   - Security rules and their tests: security-evidence.md
   - Performance: performance.md
+  - What is tested: tested.md
 - Develop:
   - Architecture: architecture.md
   - The way of one layer: one-layer.md

@@ -248,7 +248,7 @@ newest-clients/%: $(CLIENTS)/uv/installed $(CLIENTS)/%/installed
 install-clients/%: $(CLIENTS)/uv/installed $(CLIENTS)/%/installed $(if $(NEWEST),newest-clients/%)
 	$(UV) pip install --python $(CLIENTS)/$*/bin/python --no-deps -r $(if $(NEWEST),$(CLIENTS),test/clients)/$*.txt
 
-# After this, correct the versions in docs/libraries.md.
+# After this, correct the versions in docs/tested.md.
 .PHONY: pin-clients
 pin-clients: $(CLIENT_ENVIRONMENTS:%=newest-clients/%) #: let make test-clients use the versions that are the newest today
 	cp $(CLIENT_ENVIRONMENTS:%=$(CLIENTS)/%.txt) test/clients

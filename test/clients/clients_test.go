@@ -24,7 +24,7 @@ func read(t *testing.T, names ...string) (text string) {
 func TestManualListsThePinnedVersions(t *testing.T) {
 	pinned := strings.Fields(read(t, "libraries.txt", "vllm.txt"))
 	var listed []string
-	for _, row := range regexp.MustCompile("(?m)^\\| `([\\w-]+)` \\| ([\\d.]+) \\|").FindAllStringSubmatch(read(t, "../../docs/libraries.md"), -1) {
+	for _, row := range regexp.MustCompile("(?m)^\\| `([\\w-]+)` \\| ([\\d.]+) \\|").FindAllStringSubmatch(read(t, "../../docs/tested.md"), -1) {
 		if listed = append(listed, row[1]); !slices.Contains(pinned, row[1]+"=="+row[2]) {
 			t.Errorf("the manual lists %s %s, which no test installs", row[1], row[2])
 		}
