@@ -116,4 +116,5 @@ nav:
   - How transfers are tuned: transfers.md
   - How a node fetches ranges: ranges.md
   - When a model is on the disk: durability.md
+  - Stored data: stored-data.md
   - Design decisions: adr/README.md
