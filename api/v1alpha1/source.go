@@ -277,7 +277,7 @@ type Glob string
 // Face.
 //
 // +kubebuilder:validation:MaxLength=192
-// +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9_][A-Za-z0-9._-]*/)?[A-Za-z0-9_][A-Za-z0-9._-]*$')`,message="give the model as owner/name, for example Qwen/Qwen3-8B, without the hub's address; put a suffix such as :Q4_K_M into modelSource.quantization, one such as @v1 into revision, and a folder or file into modelSource.include"
+// +kubebuilder:validation:XValidation:rule=`self.matches('^([A-Za-z0-9_][A-Za-z0-9._-]*/)?[A-Za-z0-9_][A-Za-z0-9._-]*$')`,message="give the model as owner/name, for example Qwen/Qwen3-8B, without the site's address; put a suffix such as :Q4_K_M into modelSource.quantization, one such as @v1 into revision, and a folder or file into modelSource.include"
 type ModelHubName string
 
 // Revision is a branch, tag or commit.

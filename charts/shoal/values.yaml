@@ -28,13 +28,13 @@ claims:
   annotations: {}
 
 cluster:
-  # Name of this cluster in the fleet. Empty: `hub`, or `member` if this cluster is not the hub. Clusters that share a region need different names
+  # Name of this cluster in the fleet. Empty: `hub`, or `member` if it does not run the hub. Clusters that share a region need different names
   name: ""
   # Region of the hub's own cluster, such as `cn-hangzhou`: it packs models into the registry of its region, and pulls them from there. For a member, the chart only prints it in the command `shoal cluster add --region`, which sets the region
   region: ""
 
 hub:
-  # Whether this cluster is the hub, which manages ModelDistributions
+  # Whether this cluster runs the hub, which manages ModelDistributions
   enabled: true
   # Identity of the hub in its members. Set it to the old hub's identity when you move the hub to a new cluster. Empty: the UID of the namespace kube-system
   id: ""
@@ -236,7 +236,7 @@ controller:
   serviceAccountAnnotations: {}
 
 registry:
-  # Whether the hub runs the [built-in registry](../../docs/registries.md#use-the-built-in-registry), for models that name no other one. It runs on the nodes of `controller.nodeSelector` and `controller.tolerations`, unless it has its own
+  # Whether the hub runs the [built-in registry](../../docs/built-in-registry.md), for models that name no other one. It runs on the nodes of `controller.nodeSelector` and `controller.tolerations`, unless it has its own
   enabled: true
   storage:
     # Size of its volume. You can raise it later if the StorageClass allows that. It does not limit the disk of a node. Empty: a new volume gets 100Gi, or where Pods may name models [room for twice `byName.maxSize`](../../docs/by-name-limits.md#large-models)

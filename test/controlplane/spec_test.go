@@ -58,7 +58,7 @@ func specsAreJudged(t *testing.T, s *server) {
 		{"ModelScope without an owner", source(`modelScope: {model: qwen}`), "as owner/name"},
 		{"Hugging Face", source(`huggingFace: {model: Qwen/Qwen3-8B, revision: refs/pr/1, endpoint: "https://proxy.example.com/hf"}`), ""},
 		{"Hugging Face without an owner", source(`huggingFace: {model: gpt2}`), ""},
-		{"Hugging Face, a URL", source(`huggingFace: {model: "https://huggingface.co/Qwen/Qwen3-8B"}`), "without the hub's address"},
+		{"Hugging Face, a URL", source(`huggingFace: {model: "https://huggingface.co/Qwen/Qwen3-8B"}`), "without the site's address"},
 		{"Hugging Face, a quantization in the name", source(`huggingFace: {model: "a/b:Q4_K_M"}`), "into modelSource.quantization"},
 		{"ModelScope, a revision in the name", source(`modelScope: {model: a/b@v1}`), "into revision"},
 		{"Hugging Face, a file in the name", source(`huggingFace: {model: a/b/w.gguf}`), "into modelSource.include"},

@@ -105,7 +105,7 @@ type ModelReplicaSpec struct {
 	// +kubebuilder:validation:items:Pattern=`^sha256:[0-9a-f]{64}$`
 	EarlierImages []string `json:"earlierImages,omitempty"`
 	// The Secret (kubernetes.io/dockerconfigjson) with which the region's mirror pulls the image. The hub writes it
-	// into the namespace of Shoal in this cluster. The names of release 0.0.1, NAMESPACE.NAME.pull, are accepted too.
+	// into the namespace of Shoal in this cluster. A name NAMESPACE.NAME.pull is accepted too.
 	// +optional
 	// +kubebuilder:validation:MaxLength=253
 	// +kubebuilder:validation:XValidation:rule=`self.matches('^shoal-pull-[a-z0-9]([-a-z0-9]*[a-z0-9])?$') || self.matches('^[-a-z0-9]+[.][-a-z0-9.]+[.]pull$')`,message="give the name of a Secret that begins with shoal-pull-"

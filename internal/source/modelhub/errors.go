@@ -201,14 +201,14 @@ func (s hubErrors) advice(path string, r *refusal) (text string, cause error) {
 	case r.code == "GatedRepo":
 		return fmt.Sprintf("the model is gated: ask for access at %s/%s, and %s", s.cfg.Endpoint, s.cfg.Model, token), nil
 	case r.lacksRevision && path != "":
-		return "the hub no longer has the commit that was listed: pack the model again", source.ErrChanged
+		return "the model hub no longer has the commit that was listed: pack the model again", source.ErrChanged
 	case missing && path != "" && !mayBePrivate:
-		return "the hub lacks this file, or no longer has the commit that was listed: pack the model again", source.ErrChanged
+		return "the model hub lacks this file, or no longer has the commit that was listed: pack the model again", source.ErrChanged
 	case r.lacksRevision && s.commit != "": // huggingface_hub, issue 3406
-		return fmt.Sprintf("the hub says that %q is the commit %s, but does not have that, as after a force-push: "+
+		return fmt.Sprintf("the model hub says that %q is the commit %s, but does not have that, as after a force-push: "+
 			"try again later, or name the present commit as the revision", s.cfg.Revision, s.commit), source.ErrChanged
 	case missing && s.commit != "" && !mayBePrivate:
-		return fmt.Sprintf("the hub knows the model, but does not list the files of its commit %s: "+
+		return fmt.Sprintf("the model hub knows the model, but does not list the files of its commit %s: "+
 			"try again later, or choose another endpoint", s.commit), nil
 	case r.lacksRevision:
 		text = fmt.Sprintf("the model has no branch, tag or commit %q: choose another revision", s.cfg.Revision)
@@ -228,7 +228,7 @@ func (s hubErrors) advice(path string, r *refusal) (text string, cause error) {
 	case r.status == http.StatusUnauthorized, r.status == http.StatusForbidden:
 		return fmt.Sprintf("access is refused (%s): %s", r.message, token), nil
 	}
-	return "the hub refuses: " + r.message, nil
+	return "the model hub refuses: " + r.message, nil
 }
 
 // tokenAdvice says how to get access, if r may be for lack of it.

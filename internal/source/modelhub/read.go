@@ -41,9 +41,9 @@ func isStorage(at *url.URL) bool { return !hubPath.MatchString(at.Path) }
 
 var (
 	// errInStorage tells download.Read to go on with ranges.
-	errInStorage = errors.New("the file is in the hub's storage")
+	errInStorage = errors.New("the file is in the model hub's storage")
 	// errNoRanges tells it to go on with one request, because each range would bring the file from its start.
-	errNoRanges = fmt.Errorf("the hub's storage ignores ranges: %w", errors.ErrUnsupported)
+	errNoRanges = fmt.Errorf("the model hub's storage ignores ranges: %w", errors.ErrUnsupported)
 )
 
 // Open implements publish.Source. It reads a file in the hub's storage with several ranges ahead,

@@ -149,11 +149,11 @@ func (s *Source) sendRequest(
 			return nil, nil, refused
 		}
 		if at, err = at.Parse(to); err != nil {
-			return nil, nil, errors.New("the hub redirects to an invalid address: choose another endpoint")
+			return nil, nil, errors.New("the model hub redirects to an invalid address: choose another endpoint")
 		}
 		if stop != nil && stop(answer.Header, at) {
 			return nil, at, nil
 		}
 	}
-	return nil, nil, errors.New("the hub redirects more than 5 times: choose another endpoint")
+	return nil, nil, errors.New("the model hub redirects more than 5 times: choose another endpoint")
 }

@@ -33,8 +33,8 @@ func (f *sharedFlags) register(fl *pflag.FlagSet) {
 	fl.StringVar(&f.key, "shared-endpoint-key", "", "file of that certificate's key (default: the file of the certificate)")
 	fl.BoolVar(&f.settings.PlainTokens, "shared-endpoint-plain-tokens", false, "let the shared endpoint accept tokens without TLS")
 	fl.StringArrayVar(&f.models, "shared-endpoint-model", []string{"hf://*", "modelscope://*"}, "pattern of the models that the shared endpoint serves, such as hf://Qwen/* (repeatable)")
-	fl.StringVar(&f.settings.HuggingFace, "huggingface-endpoint", "", "address at which the shared endpoint reads Hugging Face (default: the hub itself)")
-	fl.StringVar(&f.settings.ModelScope, "modelscope-endpoint", "", "address at which the shared endpoint reads ModelScope (default: the hub itself)")
+	fl.StringVar(&f.settings.HuggingFace, "huggingface-endpoint", "", "address at which the shared endpoint reads Hugging Face (default: its own site)")
+	fl.StringVar(&f.settings.ModelScope, "modelscope-endpoint", "", "address at which the shared endpoint reads ModelScope (default: its own site)")
 }
 
 // config returns nil if the endpoint is off.

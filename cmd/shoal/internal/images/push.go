@@ -107,7 +107,7 @@ func pushCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&incomplete, "allow-incomplete", false, "push a model even if parts of it seem to be missing")
 	cmd.Flags().IntVar(&parallel, "parallel", 0, "number of layers that are packed in parallel (0: four, and up to --max-uploads if that is faster)")
 	cmd.Flags().IntVar((*int)(&from.files.Rules), "packing-rules", 0,
-		"version of the rules that choose files and layers, to get the digest of an earlier release (0: the newest)")
+		"version of the rules that choose files and layers, to repeat the digest of an existing image (0: the newest)")
 	cli.RegisterUploadFlags(cmd.Flags(), &sending)
 	return cmd
 }

@@ -146,7 +146,7 @@ func (f *sourceFlags) open(ctx context.Context, name, state string, t *transferD
 	return openSource{}, fmt.Errorf("this %s:// address is no source: use hf://owner/name, modelscope://owner/name, "+
 		"s3://bucket/path, oss://bucket/path, gs://bucket/path, az://container/path or oci://registry/name:tag, "+
 		"or download the model and push its folder; "+
-		"for a mirror of a hub, set HF_ENDPOINT or MODELSCOPE_ENDPOINT", scheme)
+		"for a mirror of a model hub, set HF_ENDPOINT or MODELSCOPE_ENDPOINT", scheme)
 }
 
 func (f *sourceFlags) openBucket(ctx context.Context, scheme, url string, t *transferDisplay) (*bucket.Source, error) {
@@ -172,7 +172,7 @@ var likeHubModel = regexp.MustCompile(`^\w[\w.-]*/\w[\w.-]*$`)
 func (f *sourceFlags) openFolder(name, state string, t *transferDisplay) (openSource, error) {
 	dir, err := folder.Open(name, folder.Config{Files: f.files, StateDir: filepath.Join(state, "checksums"), Log: t.log})
 	if errors.Is(err, fs.ErrNotExist) && likeHubModel.MatchString(name) {
-		err = fmt.Errorf("%w: for a model on a hub, write hf://%s or modelscope://%[2]s", err, name)
+		err = fmt.Errorf("%w: for a model on a model hub, write hf://%s or modelscope://%[2]s", err, name)
 	}
 	return openSource{files: dir, close: func() {}}, err
 }

@@ -77,7 +77,7 @@ func New(cfg Config) (*Endpoint, error) {
 			return nil, fmt.Errorf("read the mounted model %s: %w", name, err)
 		}
 		if m.otherHub = cfg.OfOtherHub[name]; m.otherHub != "" {
-			cfg.Log.Warn("a model is refused, because the container names another hub", "model", name, "source", m.otherHub)
+			cfg.Log.Warn("a model is refused, because the container names another model hub", "model", name, "source", m.otherHub)
 		}
 		e.models = append(e.models, m)
 		cfg.Log.Info("a model is answered from its mount", "model", name, "commit", m.Commit)
@@ -129,7 +129,7 @@ func (e *Endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (e *Endpoint) answer(w http.ResponseWriter, r *http.Request, route clientapi.Route, m *model) {
 	switch {
 	case m.otherHub != "": // after most other errors, clients would load the model from their cache
-		clientapi.WriteNotFound(w, "RevisionNotFound", fmt.Sprintf("this Pod has %s from %s, but its image or envFrom names the hub %s: "+
+		clientapi.WriteNotFound(w, "RevisionNotFound", fmt.Sprintf("this Pod has %s from %s, but its image or envFrom names the model hub %s: "+
 			"add endpoint=%[3]s to its annotation shoal.dev/use", m.Name, m.otherHub, e.forward.Upstream()))
 	case !m.has(route.Revision):
 		clientapi.WriteNotFound(w, "RevisionNotFound", fmt.Sprintf("this Pod has only the commit %s of %s, and not %.100q: "+

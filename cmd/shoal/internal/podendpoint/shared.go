@@ -49,7 +49,7 @@ func (s *shared) try(w http.ResponseWriter, r *http.Request) bool {
 	err := s.forward.Try(w, r)
 	if err != nil && !errors.Is(err, clientapi.ErrDeclined) && r.Context().Err() == nil {
 		s.failed.Store(new(time.Now()))
-		s.log.Warn("the shared endpoint does not answer, so the hub is asked", "error", err)
+		s.log.Warn("the shared endpoint does not answer, so the model hub is asked", "error", err)
 	}
 	return err == nil
 }
