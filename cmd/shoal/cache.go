@@ -24,7 +24,7 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/internal/images"
 	"github.com/shoal-project/shoal/internal/compilecache"
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 const cacheSaveHelp = `Save the compile caches of a ready Pod as a new version. Pods with the annotation shoal.dev/cache then start with a copy, if
@@ -192,8 +192,8 @@ func newCacheVersion(file string, opts firstobject.Options, existing []*v1alpha1
 }
 
 func printCache(to io.Writer, c *v1alpha1.CompileCache) {
-	fmt.Fprint(to, table.Text([][]string{
-		{"folders", fmt.Sprintf("%s (%s)", strings.Join(cacheuse.Paths(c), ", "), table.Bytes(c.Bytes))},
+	fmt.Fprint(to, words.Table([][]string{
+		{"folders", fmt.Sprintf("%s (%s)", strings.Join(cacheuse.Paths(c), ", "), words.Bytes(c.Bytes))},
 		{"image", c.Image},
 		{"GPU type", cmp.Or(cacheuse.GPUType(c.Hardware), "unknown: if your nodes have different GPUs, give them the label shoal.dev/gpu-type")},
 		{"model", cmp.Or(strings.Join(c.Models, ", "), "unknown: give the cache of each model its own name")},

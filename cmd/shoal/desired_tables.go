@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -39,11 +39,11 @@ func desiredTables(models []wire.DesiredModel, nodes []wire.Progress, region nod
 			state, note := stateOf(n, m)
 			inMemory := ""
 			if m.InMemoryBytes >= 0 {
-				inMemory = table.Bytes(m.InMemoryBytes)
+				inMemory = words.Bytes(m.InMemoryBytes)
 			}
 			rows = append(rows, []string{
-				name, m.Name, table.Digest(m.Digest), state, table.Bytes(m.Bytes) + " of " + table.Bytes(m.Total), inMemory,
-				table.Bytes(m.RegistryBytes), table.Bytes(m.PeerBytes), fmt.Sprintf("%.1f", m.Seconds), note,
+				name, m.Name, words.Digest(m.Digest), state, words.Bytes(m.Bytes) + " of " + words.Bytes(m.Total), inMemory,
+				words.Bytes(m.RegistryBytes), words.Bytes(m.PeerBytes), fmt.Sprintf("%.1f", m.Seconds), note,
 			})
 		}
 	}
@@ -54,7 +54,7 @@ func desiredTables(models []wire.DesiredModel, nodes []wire.Progress, region nod
 			}
 		}
 	}
-	return table.Text(desired) + "\n" + table.Text(rows) + problemsTable(nodes)
+	return words.Table(desired) + "\n" + words.Table(rows) + problemsTable(nodes)
 }
 
 // problemsTable returns the problems of the nodes after an empty line, or "" if there are none.
@@ -71,7 +71,7 @@ func problemsTable(nodes []wire.Progress) string {
 	if len(rows) == 1 {
 		return ""
 	}
-	return "\n" + table.Text(rows)
+	return "\n" + words.Table(rows)
 }
 
 // stateOf returns the state of a model on a node, and a note about problems.

@@ -13,8 +13,8 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/internal/doctor"
 	"github.com/shoal-project/shoal/internal/kube/extrameta"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/text/table"
 	"github.com/shoal-project/shoal/internal/text/userinput"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 type doctorFlags struct {
@@ -78,7 +78,7 @@ func (f *doctorFlags) run(cmd *cobra.Command) error {
 		return err
 	}
 	if n := report.Count(doctor.Warning, doctor.Error); n > 0 {
-		return errors.New(table.Count(n, "problem", "problems"))
+		return errors.New(words.Count(n, "problem", "problems"))
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 	"github.com/shoal-project/shoal/internal/text/progress"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/peer/memory"
 )
 
@@ -71,8 +71,8 @@ available to other processes.`,
 				fmt.Fprintln(out, result.Stopped)
 			}
 			_, err = fmt.Fprintf(out, "%s: %s of %s are in memory (%.1f %%), %s were read in %.1f s\n", args[0],
-				table.Bytes(result.InMemory), table.Bytes(result.Total),
-				percent(result.InMemory, result.Total), table.Bytes(result.Read), seconds)
+				words.Bytes(result.InMemory), words.Bytes(result.Total),
+				percent(result.InMemory, result.Total), words.Bytes(result.Read), seconds)
 			return err
 		},
 	}
@@ -114,7 +114,7 @@ func printMemory(w io.Writer, files []memory.File, inMemory, total int64) error 
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(t, "IN MEMORY\tSIZE\t%\t  FILE")
 	row := func(inMemory, size int64, name string) {
-		fmt.Fprintf(t, "%s\t%s\t%.1f\t  %s\n", table.Bytes(inMemory), table.Bytes(size), percent(inMemory, size), name)
+		fmt.Fprintf(t, "%s\t%s\t%.1f\t  %s\n", words.Bytes(inMemory), words.Bytes(size), percent(inMemory, size), name)
 	}
 	for _, f := range files {
 		row(f.InMemory, f.Size, f.Path)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // Description is what Status and Explain say about a ModelDistribution, for the web page, metrics and shoal doctor.
@@ -57,7 +57,7 @@ func Describe(d *v1alpha1.ModelDistribution) Description {
 	}
 	return Description{
 		Phase: PhaseOf(d), Version: version,
-		State: string(f.State), Summary: table.OneLine(f.Summary), Advice: table.OneLine(f.Advice),
+		State: string(f.State), Summary: words.OneLine(f.Summary), Advice: words.OneLine(f.Advice),
 		Steps: []Step{sourceStep(d, f), imageStep(d, f), registriesStep(d), clustersStep(d), nodesStep(d)},
 	}
 }
@@ -102,7 +102,7 @@ func imageStep(d *v1alpha1.ModelDistribution, f Finding) Step {
 	case f.IsHeldAt(v1alpha1.ConditionPackaged):
 		step.State = StepBlocked
 	case d.Status.Digest != "":
-		step.Lines = append(step.Lines, table.Digest(d.Status.Digest)+", "+table.Bytes(d.Status.Bytes))
+		step.Lines = append(step.Lines, words.Digest(d.Status.Digest)+", "+words.Bytes(d.Status.Bytes))
 		if c := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionSigned); c != nil {
 			step.Lines = append(step.Lines, c.Message)
 		}
@@ -152,7 +152,7 @@ func nodesStep(d *v1alpha1.ModelDistribution) Step {
 		step.Lines = failures // the condition only counts them
 	}
 	if have, wanted := countPreloaded(d); wanted > 0 {
-		count := table.NodesHave(have, wanted) + " it " + tierText(d)
+		count := words.NodesHave(have, wanted) + " it " + tierText(d)
 		step.Lines = slices.Insert(step.Lines, 0, count+Prefixed(", and ", ImagesText(d)))
 	} else if step.State == StepDone {
 		step.Lines = []string{"no node has to preload it"}

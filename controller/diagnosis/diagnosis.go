@@ -11,7 +11,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/text/problem"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // Finding is the one reason why a ModelDistribution is not Ready.
@@ -84,4 +84,4 @@ func needsOf(d *v1alpha1.ModelDistribution, f *Finding) (needs problem.Needs) {
 }
 
 // String returns the finding in one line, without its evidence.
-func (f Finding) String() string { return table.OneLine(f.Summary + Prefixed(" ", f.Advice)) }
+func (f Finding) String() string { return words.OneLine(f.Summary + Prefixed(" ", f.Advice)) }

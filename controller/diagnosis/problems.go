@@ -11,7 +11,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/text/problem"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // The functions below return a finding if it applies to d, and nil otherwise.
@@ -105,13 +105,13 @@ func FindReady(d *v1alpha1.ModelDistribution) *Finding {
 	if c == nil || c.Status != metav1.ConditionTrue || d.Status.ObservedGeneration < d.Generation {
 		return nil
 	}
-	summary := "It is Ready: " + table.Count(len(d.Status.Registries), "registry has it", "registries have it")
+	summary := "It is Ready: " + words.Count(len(d.Status.Registries), "registry has it", "registries have it")
 	if n := len(d.Status.Clusters); n > 0 {
 		summary = fmt.Sprintf("It is Ready: %s and %s have it",
-			table.Count(len(d.Status.Registries), "registry", "registries"), table.Count(n, "cluster", "clusters"))
+			words.Count(len(d.Status.Registries), "registry", "registries"), words.Count(n, "cluster", "clusters"))
 	}
 	if have, wanted := countPreloaded(d); wanted > 0 {
-		summary += ", and " + table.NodesHave(have, wanted) + " it " + tierText(d)
+		summary += ", and " + words.NodesHave(have, wanted) + " it " + tierText(d)
 	}
 	summary += Prefixed(". ", ImagesText(d))
 	f := &Finding{State: StateReady, Summary: summary + "." + noPreference(d) + NotDurable(d) + SignatureWarning(d)}
@@ -323,7 +323,7 @@ func findFailedNodes(d *v1alpha1.ModelDistribution) *Finding {
 		return nil
 	}
 	_, wanted := countPreloaded(d)
-	f.Summary = fmt.Sprintf("%d of %s cannot get the model", failed, table.Count(wanted, "node", "nodes"))
+	f.Summary = fmt.Sprintf("%d of %s cannot get the model", failed, words.Count(wanted, "node", "nodes"))
 	if first.Node != "" {
 		f.Summary += ": " + first.Node + " has " + first.Reason + Prefixed(": ", first.Message)
 	}
@@ -371,8 +371,8 @@ func ImagesText(d *v1alpha1.ModelDistribution) string {
 	for _, in := range d.Status.Clusters {
 		have, wanted = have+int(in.Nodes.WithImages), wanted+int(in.Nodes.Wanted)
 	}
-	images := table.Count(len(c.PreloadConfig.Images), "container image", "container images")
-	return table.NodesHave(have, wanted) + " its " + images
+	images := words.Count(len(c.PreloadConfig.Images), "container image", "container images")
+	return words.NodesHave(have, wanted) + " its " + images
 }
 
 // preloadedIn returns how many nodes of a cluster have the model at the wanted tier.

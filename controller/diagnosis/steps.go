@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // The functions below return a finding if d is at their step, and nil if the step is done.
@@ -43,7 +43,7 @@ func findPacking(d *v1alpha1.ModelDistribution) *Finding {
 	case done >= p.TotalBytes:
 		f.Summary = Sentence("All files are packed, and the image is being completed" + firstMessage(f.Evidence))
 	case p.BytesPerSecond > 0:
-		f.Summary = fmt.Sprintf("It is being packed: %s, %s/s, %s left.", progress, table.Bytes(p.BytesPerSecond), PackingTimeText(p))
+		f.Summary = fmt.Sprintf("It is being packed: %s, %s/s, %s left.", progress, words.Bytes(p.BytesPerSecond), PackingTimeText(p))
 		if packingTime(p) >= longPacking {
 			f.Advice = fasterEndpoint(d)
 		}
@@ -123,7 +123,7 @@ func findPreloading(d *v1alpha1.ModelDistribution) *Finding {
 	have, wanted := countPreloaded(d)
 	f := &Finding{
 		State: StateWaiting, Evidence: untrue(d, v1alpha1.ConditionPreloaded),
-		Summary: table.NodesHave(have, wanted) + " it " + tierText(d) + ". The others do not have it yet.",
+		Summary: words.NodesHave(have, wanted) + " it " + tierText(d) + ". The others do not have it yet.",
 	}
 	for _, c := range d.Status.Clusters {
 		if preloadedIn(d, c.Nodes) < c.Nodes.Wanted {

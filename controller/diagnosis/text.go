@@ -10,7 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // sentenceFor is Sentence for a message with a reason. That of a missing signature ends with the
@@ -73,9 +73,9 @@ func PhaseOf(d *v1alpha1.ModelDistribution) v1alpha1.Phase {
 func PartText(part, whole int64) string {
 	switch {
 	case whole > 0:
-		return table.Bytes(part) + " of " + table.Bytes(whole)
+		return words.Bytes(part) + " of " + words.Bytes(whole)
 	case part > 0:
-		return table.Bytes(part)
+		return words.Bytes(part)
 	}
 	return "-"
 }
@@ -134,11 +134,11 @@ func PackingText(d *v1alpha1.ModelDistribution) string {
 	done := p.DoneBytes + p.ReusedBytes
 	parts := []string{fmt.Sprintf("%.0f%%, %s", percent(done, p.TotalBytes), PartText(done, p.TotalBytes))}
 	if p.ReusedBytes > 0 {
-		parts = append(parts, table.Bytes(p.ReusedBytes)+" of it reused")
+		parts = append(parts, words.Bytes(p.ReusedBytes)+" of it reused")
 	}
 	if left := p.TotalBytes - done; left > 0 && d.Status.Digest == "" {
 		if p.BytesPerSecond > 0 {
-			parts = append(parts, table.Bytes(p.BytesPerSecond)+"/s", PackingTimeText(p)+" left")
+			parts = append(parts, words.Bytes(p.BytesPerSecond)+"/s", PackingTimeText(p)+" left")
 		} else {
 			parts = append(parts, "no progress")
 		}

@@ -17,7 +17,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 const (
@@ -38,7 +38,7 @@ type Size struct {
 	Bytes int64
 }
 
-func (s Size) String() string { return fmt.Sprintf("%d files, %s", s.Files, table.Bytes(s.Bytes)) }
+func (s Size) String() string { return fmt.Sprintf("%d files, %s", s.Files, words.Bytes(s.Bytes)) }
 
 // walker checks the entries of a tar. Each has to follow its folder, as tar writes them, so none can be behind a link.
 type walker struct {
@@ -102,7 +102,7 @@ func (w *walker) add(h *tar.Header, content io.Reader) error {
 		return fmt.Errorf("%.200q is no file, folder or symbolic link", h.Name)
 	}
 	if w.size.Bytes += (min(kept.Size, w.limit)/blockSize + 1) * blockSize; w.size.Bytes > w.limit {
-		return fmt.Errorf("it is larger than %s", table.Bytes(w.limit))
+		return fmt.Errorf("it is larger than %s", words.Bytes(w.limit))
 	}
 	return w.visit(kept, content)
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // maxClockError is how far two clocks may differ. Certificates bear two hours, so the warning comes before the failure.
@@ -63,7 +63,7 @@ func roughly(d time.Duration) string {
 	case d < time.Hour:
 		return "less than an hour"
 	case d < 2*day:
-		return "about " + table.Count(int(d.Round(time.Hour)/time.Hour), "hour", "hours")
+		return "about " + words.Count(int(d.Round(time.Hour)/time.Hour), "hour", "hours")
 	}
-	return "about " + table.Count(int(d.Round(day)/day), "day", "days")
+	return "about " + words.Count(int(d.Round(day)/day), "day", "days")
 }

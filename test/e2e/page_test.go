@@ -14,7 +14,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/testkit/browser"
 	"github.com/shoal-project/shoal/internal/testkit/osstest"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/test/cluster"
 )
 
@@ -187,7 +187,7 @@ func (u watcher) followTransfer() {
 	if before.State != "arriving" || shown.Bytes > after.Bytes || shown.Bytes > reported() || shown.Total != after.Total {
 		t.Errorf("the page shows %+v, between %+v and %+v", shown, before, after)
 	}
-	u.expect(shown.Text, table.Bytes(shown.Bytes)+" of "+table.Bytes(after.Total))
+	u.expect(shown.Text, words.Bytes(shown.Bytes)+" of "+words.Bytes(after.Total))
 	b.Photograph("busy")
 	t.Logf("$ shoal status qwen3-mini --nodes\n%s", u.run("bin/shoal", "status", "qwen3-mini", "--nodes"))
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/retry"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // free looks for a moment without writers at this interval, and for this long.
@@ -46,7 +46,7 @@ func (s *Server) free(ctx context.Context, code string) ([]builtin.KeptData, err
 	}
 	if unlisted := found.unlisted(); len(unlisted) > 0 {
 		return nil, &refusal{http.StatusConflict, "DENIED", "nothing was freed: the store's lists lack " +
-			table.Names(unlisted) + ", so they may hide other images: if that lasts, repair or upgrade the store"}
+			words.Names(unlisted) + ", so they may hide other images: if that lasts, repair or upgrade the store"}
 	}
 	if isApproved := code != "" && code == found.code(); !isApproved {
 		return nil, &refusal{http.StatusConflict, "DENIED",

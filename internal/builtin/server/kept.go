@@ -9,7 +9,7 @@ import (
 	"github.com/opencontainers/go-digest"
 
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // kept is the unproven garbage that the collector has met. Server.links guards all but bytes.
@@ -37,7 +37,7 @@ func (k *kept) advice() string {
 	if size == 0 {
 		return ""
 	}
-	return "free " + table.Bytes(size) + " that seem unused (" + builtin.CheckCommand + "), "
+	return "free " + words.Bytes(size) + " that seem unused (" + builtin.CheckCommand + "), "
 }
 
 // linksOf returns the links of several repositories.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/recent"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 const (
@@ -130,7 +130,7 @@ func (r *reservations) reserve(ctx context.Context, key reservationKey, size int
 	}
 	if missing := next.Until - stored; missing > max(room, 0) {
 		r.refused.Put(key, missing, now)
-		return r.noRoom(fmt.Sprintf("the model needs %s, and there is room for %s", table.Bytes(missing), table.Bytes(max(room, 0))))
+		return r.noRoom(fmt.Sprintf("the model needs %s, and there is room for %s", words.Bytes(missing), words.Bytes(max(room, 0))))
 	}
 	raw, err := json.Marshal(next)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -125,7 +125,7 @@ func (c Copy) Progress() string {
 	if c.Total == 0 {
 		return ""
 	}
-	return table.Bytes(c.Bytes) + " of " + table.Bytes(c.Total)
+	return words.Bytes(c.Bytes) + " of " + words.Bytes(c.Total)
 }
 
 // Rate returns a text such as "200MiB/s", or "".
@@ -133,7 +133,7 @@ func (c Copy) Rate() string {
 	if c.BytesPerSecond == 0 {
 		return ""
 	}
-	return table.Bytes(c.BytesPerSecond) + "/s"
+	return words.Bytes(c.BytesPerSecond) + "/s"
 }
 
 // Left returns a text such as "2m10s", or "" if there is no estimate.
@@ -151,7 +151,7 @@ func (c Copy) From() string {
 	}
 	text := "only the mirror"
 	if c.Holders > 0 {
-		text = table.Count(c.Holders, "node", "nodes")
+		text = words.Count(c.Holders, "node", "nodes")
 	}
 	if c.PeerBytes > 0 {
 		text += fmt.Sprintf(", %.0f%% from peers", 100*float64(c.PeerBytes)/float64(c.PeerBytes+c.RegistryBytes))

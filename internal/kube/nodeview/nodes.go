@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -161,7 +161,7 @@ func (n Node) FreeText() string {
 	if n.Disk.Size == 0 {
 		return "?"
 	}
-	return table.Bytes(n.Disk.Free) + " of " + table.Bytes(n.Disk.Size)
+	return words.Bytes(n.Disk.Free) + " of " + words.Bytes(n.Disk.Size)
 }
 
 // RoomText returns how much more the node can store if it removes the models that it does not need, or "?".
@@ -171,7 +171,7 @@ func (n Node) diskText(bytes int64) string {
 	if n.Disk.Size == 0 {
 		return "?"
 	}
-	return table.Bytes(bytes)
+	return words.Bytes(bytes)
 }
 
 // CompareNames compares the names of nodes in natural order: node-2 comes before node-10.

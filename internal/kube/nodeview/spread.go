@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -161,14 +161,14 @@ func (s Spread) State() State {
 func (s Spread) Version() string {
 	name, digest, _ := strings.Cut(s.Reference, "@")
 	_, tag, _ := strings.Cut(name[strings.LastIndexByte(name, '/')+1:], ":")
-	return cmp.Or(tag, table.Digest(digest), "latest")
+	return cmp.Or(tag, words.Digest(digest), "latest")
 }
 
 // Count returns a sentence such as "3 of 4 nodes have v2."
 func (s Spread) Count(version string) string {
 	switch {
 	case s.Wanted() > 0:
-		return table.NodesHave(s.Complete(), s.Wanted()) + " " + version + "."
+		return words.NodesHave(s.Complete(), s.Wanted()) + " " + version + "."
 	case s.Partial:
 		return "Its nodes are not known."
 	}
@@ -181,7 +181,7 @@ func (s Spread) Failure() string {
 	case s.MirrorError != "":
 		return "The mirror cannot read it: " + s.MirrorError
 	case failed > 0:
-		return strings.TrimSpace(table.Count(failed, "node", "nodes") + " cannot get it. " + s.firstFailure)
+		return strings.TrimSpace(words.Count(failed, "node", "nodes") + " cannot get it. " + s.firstFailure)
 	}
 	return ""
 }
@@ -189,10 +189,10 @@ func (s Spread) Failure() string {
 // Notes returns sentences about the nodes that Count leaves out.
 func (s Spread) Notes() (all []string) {
 	if s.earlier > 0 {
-		all = append(all, table.Count(s.earlier, "node still has", "nodes still have")+" an earlier version.")
+		all = append(all, words.Count(s.earlier, "node still has", "nodes still have")+" an earlier version.")
 	}
 	if s.silent > 0 {
-		all = append(all, table.Count(s.silent, "node has", "nodes have")+" stopped reporting.")
+		all = append(all, words.Count(s.silent, "node has", "nodes have")+" stopped reporting.")
 	}
 	if s.missing == 1 {
 		all = append(all, s.firstMissing+": "+NoSuchNode+".")

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -35,7 +35,7 @@ type Gap struct {
 
 // String returns the gap as a sentence.
 func (g Gap) String() string {
-	return table.OneLine("Nodes of cluster " + g.Cluster + " may be missing: " + g.Message)
+	return words.OneLine("Nodes of cluster " + g.Cluster + " may be missing: " + g.Message)
 }
 
 // cluster returns the cluster with a name. If there is none, the result has only an Error.
@@ -95,7 +95,7 @@ func (m ModelNodes) Print(out io.Writer, asJSON bool) error {
 	}
 	var text strings.Builder
 	if len(m.Nodes) > 0 {
-		text.WriteString(table.Text(rows))
+		text.WriteString(words.Table(rows))
 	} else if len(m.Incomplete) == 0 {
 		fmt.Fprintf(&text, "No node has %s/%s, or fetches it.\n", m.Namespace, m.Name)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -146,7 +146,7 @@ func sizeText(bytes int64) string {
 	if bytes == 0 {
 		return "-"
 	}
-	return table.Bytes(bytes)
+	return words.Bytes(bytes)
 }
 
 // PodsText returns a text such as "3", ">=3" or "?".
@@ -186,5 +186,5 @@ func ReceivedText(r wire.Received) string {
 	if r == (wire.Received{}) {
 		return ""
 	}
-	return fmt.Sprintf("%s from the registry, %s from peers", table.Bytes(r.RegistryBytes), table.Bytes(r.PeerBytes))
+	return fmt.Sprintf("%s from the registry, %s from peers", words.Bytes(r.RegistryBytes), words.Bytes(r.PeerBytes))
 }

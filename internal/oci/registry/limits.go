@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 var ecrHost = regexp.MustCompile(`\.dkr[.-]ecr(-fips)?\.[a-z0-9-]+\.(amazonaws\.com(\.cn)?|on\.aws)$`)
@@ -26,7 +26,7 @@ func SizeWarning(host, layer string, size int64) string {
 	if limit == 0 || size <= limit {
 		return ""
 	}
-	return fmt.Sprintf("the layer of %s has %s, and %s takes at most %s; %s", layer, table.Bytes(size), host, rule, splitAdvice)
+	return fmt.Sprintf("the layer of %s has %s, and %s takes at most %s; %s", layer, words.Bytes(size), host, rule, splitAdvice)
 }
 
 const splitAdvice = "split the weights into smaller shards, or use another registry"

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/text/stuck"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/peer/csi"
 	"github.com/shoal-project/shoal/peer/internal/repair"
 	"github.com/shoal-project/shoal/tracker/wire"
@@ -158,7 +158,7 @@ func RunsUnsigned(volumes []Unsigned) (all []wire.Problem) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(pods)) {
 		users := slices.Compact(pods[name])
-		cause := stuck.Because(stuck.RunsUnsigned, name+" is mounted in "+table.Names(users)+
+		cause := stuck.Because(stuck.RunsUnsigned, name+" is mounted in "+words.Names(users)+
 			", but the signature policy does not accept it: "+first[name].Why.Error())
 		all = append(all, wire.Problem{
 			Model: first[name].Model, Reason: cause.Reason, Message: cause.Message, Needs: cause.Needs,
@@ -178,7 +178,7 @@ func waitersText(pods []string) string {
 	if len(pods) == 1 {
 		return "the Pod " + pods[0] + " waits"
 	}
-	return "the Pods " + table.Names(pods) + " wait"
+	return "the Pods " + words.Names(pods) + " wait"
 }
 
 // causeOf describes damage for the Pods that had the files.
@@ -188,5 +188,5 @@ func causeOf(d repair.Damage) stuck.Cause {
 		state = "Shoal has repaired it"
 	}
 	return stuck.Because(stuck.FilesDamaged, cmp.Or(d.Model, "an inline volume")+" was damaged at "+d.At.UTC().Format("15:04:05 UTC")+
-		" while "+table.Names(d.Pods)+" had it mounted: "+d.Cause+". "+state)
+		" while "+words.Names(d.Pods)+" had it mounted: "+d.Cause+". "+state)
 }

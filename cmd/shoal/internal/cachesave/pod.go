@@ -22,7 +22,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/compilecache"
 	"github.com/shoal-project/shoal/internal/kube/cacheuse"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // Source is a container that is ready.
@@ -151,7 +151,7 @@ func (s *Source) run(ctx context.Context, out io.Writer, script string, args ...
 	var complaints firstBytes
 	err = either.StreamWithContext(ctx, remotecommand.StreamOptions{Stdout: out, Stderr: &complaints})
 	if err != nil && ctx.Err() == nil && len(complaints) > 0 {
-		return fmt.Errorf("%.500s", table.OneLine(string(complaints)))
+		return fmt.Errorf("%.500s", words.OneLine(string(complaints)))
 	}
 	return err
 }

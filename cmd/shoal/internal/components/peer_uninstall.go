@@ -19,7 +19,7 @@ import (
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/daemon"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/peer"
 	"github.com/shoal-project/shoal/peer/endpoint"
 )
@@ -156,7 +156,7 @@ func (f *peerUninstallFlags) removeFolders(ctx context.Context) (removed []remov
 }
 
 func (r removedFolder) print(out io.Writer, keepModels bool) {
-	switch size := table.Bytes(r.models); {
+	switch size := words.Bytes(r.models); {
 	case keepModels:
 		fmt.Fprintf(out, "kept %s of models in %s\n", size, r.dir)
 	case r.hasImages:

@@ -13,7 +13,7 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/certs"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // runningRegistry says how a command reaches the built-in registry. The defaults fit its own Pod.
@@ -83,20 +83,20 @@ func imagesText(report builtin.Report) string {
 		}
 		rows = append(rows, []string{image.Name, state})
 	}
-	return table.Text(rows)
+	return words.Table(rows)
 }
 
 func keptText(report builtin.Report) (text string) {
 	if len(report.Kept) > 0 {
 		rows := [][]string{{"KEPT IN", "SIZE"}}
 		for _, part := range report.Kept {
-			rows = append(rows, []string{cmp.Or(part.Repository, "no known repository"), table.Bytes(part.Bytes)})
+			rows = append(rows, []string{cmp.Or(part.Repository, "no known repository"), words.Bytes(part.Bytes)})
 		}
-		text = "\n" + table.Text(rows)
+		text = "\n" + words.Table(rows)
 	}
 	switch {
 	case len(report.Unlisted) > 0:
-		text += "\nThe store's lists lack " + table.Names(report.Unlisted) + ", so they may hide other images.\n" +
+		text += "\nThe store's lists lack " + words.Names(report.Unlisted) + ", so they may hide other images.\n" +
 			"Kept data cannot be freed now. If that lasts, repair or upgrade the store.\n"
 	case report.Code != "":
 		text += "\nNo image above needs the kept data. An image that the store does not list could need it.\n" +
@@ -117,7 +117,7 @@ func damageOf(report builtin.Report) error {
 		return nil
 	}
 	return fmt.Errorf("%s damaged: see https://github.com/shoal-project/shoal/blob/main/docs/built-in-registry.md#repair-a-damaged-model",
-		table.Count(damaged, "image is", "images are"))
+		words.Count(damaged, "image is", "images are"))
 }
 
 func registryFreeCommand() *cobra.Command {
@@ -144,7 +144,7 @@ This cannot be undone. It can destroy an image that the check has not listed. Up
 			for _, part := range freed {
 				size += part.Bytes
 			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), "freed", table.Bytes(size))
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), "freed", words.Bytes(size))
 			return err
 		},
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/diagnosis"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -159,10 +159,10 @@ func (m *model) addPods() {
 		step.State = diagnosis.StepUnknown
 	}
 	if m.Use.Pods > 0 || !m.Use.MorePods {
-		step.Lines = append([]string{table.Count(m.Use.Pods, "Pod has", "Pods have") + " mounted it"}, step.Lines...)
+		step.Lines = append([]string{words.Count(m.Use.Pods, "Pod has", "Pods have") + " mounted it"}, step.Lines...)
 	}
 	if m.Use.WaitingPods > 0 {
-		step.Lines = append(step.Lines, table.Count(m.Use.WaitingPods, "Pod waits", "Pods wait")+" for it")
+		step.Lines = append(step.Lines, words.Count(m.Use.WaitingPods, "Pod waits", "Pods wait")+" for it")
 	}
 	m.Steps = append(m.Steps, step)
 }

@@ -23,7 +23,7 @@ import (
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/httpserver"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 //go:embed files
@@ -54,7 +54,7 @@ func Listen(ctx context.Context, cfg Config) (*Page, error) {
 		return nil, fmt.Errorf("--listen %q: want a loopback IP:PORT, such as 127.0.0.1:8080, because the page has no TLS. "+
 			"From another machine, use ssh -L", cfg.Listen)
 	}
-	funcs := template.FuncMap{"bytes": table.Bytes, "received": nodeview.ReceivedText}
+	funcs := template.FuncMap{"bytes": words.Bytes, "received": nodeview.ReceivedText}
 	parsed, err := template.New("page.html").Funcs(funcs).ParseFS(files, "files/page.html")
 	if err != nil {
 		return nil, err

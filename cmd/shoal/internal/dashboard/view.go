@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -122,11 +122,11 @@ func listNotices(d *Data) (all []notice) {
 			all = append(all, notice{tonePlain, about, nodeview.Settling})
 		}
 		for _, p := range c.Problems() {
-			all = append(all, notice{toneBad, about, table.Names(p.Nodes) + ": " + p.Message})
+			all = append(all, notice{toneBad, about, words.Names(p.Nodes) + ": " + p.Message})
 		}
 	}
 	if len(indirect) > 0 {
-		all = append(all, notice{tonePlain, table.Names(indirect), why})
+		all = append(all, notice{tonePlain, words.Names(indirect), why})
 	}
 	if more := len(all) - maxNotices; more > 0 {
 		all = append(all[:maxNotices], notice{toneBad, "More", fmt.Sprint(more, " further notices are left out: run shoal doctor")})
@@ -135,11 +135,11 @@ func listNotices(d *Data) (all []notice) {
 }
 
 func whereAnswer(models []*model, nodes int, d *Data) answer {
-	a := answer{Question: "Where are my models?", Head: table.Count(len(models), "model", "models"), Tone: tonePlain, Link: "#models"}
+	a := answer{Question: "Where are my models?", Head: words.Count(len(models), "model", "models"), Tone: tonePlain, Link: "#models"}
 	if len(models) == 0 && !d.hasAllModels() {
 		a.Head = "Not known"
 	} else if nodes > 0 {
-		a.Head += ", " + table.Count(nodes, "node", "nodes")
+		a.Head += ", " + words.Count(nodes, "node", "nodes")
 	}
 	var parts []string
 	for _, p := range places() {
@@ -170,7 +170,7 @@ func lateAnswer(models []*model, transfers []transfer, d *Data, c choice) answer
 		return slices.DeleteFunc(slices.Clone(models), func(m *model) bool { return m.Tone != t })
 	}
 	if bad := with(toneBad); len(bad) > 0 {
-		a.Head, a.Tone = table.Count(len(bad), "model needs", "models need")+" help", toneBad
+		a.Head, a.Tone = words.Count(len(bad), "model needs", "models need")+" help", toneBad
 		a.Text, a.Link = bad[0].Name+": "+bad[0].obstacle(), c.With("model", bad[0].ID)+"#way"
 		return a
 	}
@@ -178,7 +178,7 @@ func lateAnswer(models []*model, transfers []transfer, d *Data, c choice) answer
 	if len(busy) == 0 {
 		return a
 	}
-	a.Head, a.Tone = table.Count(len(busy), "model is", "models are")+" on the way", toneBusy
+	a.Head, a.Tone = words.Count(len(busy), "model is", "models are")+" on the way", toneBusy
 	a.Text, a.Link = busy[0].Name+": "+busy[0].Summary, c.With("model", busy[0].ID)+"#way"
 	sum := nodeview.Copy{Place: wire.PlaceArriving}
 	for _, t := range transfers {
@@ -186,7 +186,7 @@ func lateAnswer(models []*model, transfers []transfer, d *Data, c choice) answer
 	}
 	if sum.SecondsLeft > 0 {
 		a.Text = fmt.Sprintf("%s at %s together. The slowest has %s left.",
-			table.Count(len(transfers), "transfer", "transfers"), sum.Rate(), sum.Left())
+			words.Count(len(transfers), "transfer", "transfers"), sum.Rate(), sum.Left())
 		a.Link = "#transfers"
 	}
 	return a
@@ -200,7 +200,7 @@ func diskAnswer(disks []node, d *Data, c choice) answer {
 	}
 	n := disks[0]
 	a.Link = c.OfNode(n.Cluster.Name, n.Name)
-	a.Head, a.Text = n.Name, "It has room for "+table.Bytes(max(0, n.RoomLeft))+" more."
+	a.Head, a.Text = n.Name, "It has room for "+words.Bytes(max(0, n.RoomLeft))+" more."
 	if n.IsFull() {
 		a.Tone, a.Text = toneBad, "It has no room for another model."
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/docker/go-units"
 
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // result is the object that --json prints.
@@ -88,10 +88,10 @@ func (d *demo) printTable(v1, v2 *version, r result) error {
 		return err
 	}
 	fmt.Fprintf(d.out, "\nVersion 1: %s in %s to %s in %.1f s. Copies that left the registry: %.3f; received twice: %.2f %%.\n",
-		units.BytesSize(float64(r.Bytes)), table.Count(len(v1.image.Layers), "layer", "layers"),
-		table.Count(r.Nodes, "node", "nodes"), r.Seconds, r.RegistryCopies, 100*r.DuplicateRatio)
+		units.BytesSize(float64(r.Bytes)), words.Count(len(v1.image.Layers), "layer", "layers"),
+		words.Count(r.Nodes, "node", "nodes"), r.Seconds, r.RegistryCopies, 100*r.DuplicateRatio)
 	fmt.Fprintf(d.out, "Version 2: one file changed; %d of %s reused, %s read and %s sent by push, %s left the registry, %.1f s.\n",
-		r.V2.LayersReused, table.Count(len(v2.image.Layers), "layer", "layers"), units.BytesSize(float64(v2.pushed.BytesRead)),
+		r.V2.LayersReused, words.Count(len(v2.image.Layers), "layer", "layers"), units.BytesSize(float64(v2.pushed.BytesRead)),
 		units.BytesSize(float64(v2.pushed.BytesSent)), units.BytesSize(float64(r.V2.Bytes)), v2.seconds)
 	_, err := fmt.Fprintf(d.out, "In memory: at least %.1f %% of the model on every node, after it was removed from memory and loaded again.\n", 100*r.InMemoryMin)
 	return err

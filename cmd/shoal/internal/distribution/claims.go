@@ -13,7 +13,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/diagnosis"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // A namespace can have the claim of a model without its ModelDistribution: that is in the hub of this cluster, or in a
@@ -80,5 +80,5 @@ func claimsText(claims []modelClaim) string {
 		rows = append(rows, []string{claim.name, string(claim.phase), claim.owner})
 	}
 	return "\nThese claims belong to models of another cluster or namespace, whose state is not known here:\n" +
-		table.Text(rows)
+		words.Table(rows)
 }

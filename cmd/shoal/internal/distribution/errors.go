@@ -14,7 +14,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 var (
@@ -70,7 +70,7 @@ var schemaValue = regexp.MustCompile(`&?value\.valueUnstructured\{Value:(.*)\}`)
 func schemaLines(s string) string {
 	var b strings.Builder
 	for line := range strings.Lines(strings.TrimPrefix(s, "errors:")) {
-		line = schemaValue.ReplaceAllString(table.OneLine(line), "$1")
+		line = schemaValue.ReplaceAllString(words.OneLine(line), "$1")
 		line = strings.ReplaceAll(line, "field not declared in schema", "there is no such field")
 		if line = strings.TrimPrefix(line, "."); line != "" {
 			b.WriteString("\n  " + line)
@@ -109,7 +109,7 @@ func causeLines(causes []metav1.StatusCause) string {
 		}
 		if !seen[line] { // a schema with alternatives reports an error once for each of them
 			seen[line] = true
-			b.WriteString("\n  " + table.OneLine(line))
+			b.WriteString("\n  " + words.OneLine(line))
 		}
 	}
 	return b.String()

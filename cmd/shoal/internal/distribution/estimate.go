@@ -13,7 +13,7 @@ import (
 	"github.com/shoal-project/shoal/controller/diagnosis"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // estimate says what applying a ModelDistribution would transfer, and whether it fits. Sizes are the bytes of layers.
@@ -143,11 +143,11 @@ func newEstimate(md *v1alpha1.ModelDistribution, s *registries.Survey, found mat
 }
 
 func (e *estimate) problem(format string, args ...any) {
-	e.Problems = append(e.Problems, table.OneLine(fmt.Sprintf(format, args...)))
+	e.Problems = append(e.Problems, words.OneLine(fmt.Sprintf(format, args...)))
 }
 
 func (e *estimate) note(format string, args ...any) {
-	e.Notes = append(e.Notes, table.OneLine(fmt.Sprintf(format, args...)))
+	e.Notes = append(e.Notes, words.OneLine(fmt.Sprintf(format, args...)))
 }
 
 // pushTarget returns the index of the registry into which the model is packed: the first one that has answered. It returns -1
@@ -202,7 +202,7 @@ func estimateRegistry(s *registries.Survey, i, push int) registryEstimate {
 		}
 	}
 	if r.Err != nil {
-		e.Error = table.OneLine(r.Err.Error())
+		e.Error = words.OneLine(r.Err.Error())
 	}
 	for k, p := range s.Layers {
 		switch {
@@ -275,7 +275,7 @@ func missingText(need, have int64, what string) string {
 	if have == 0 {
 		return "does not report its " + what
 	}
-	return fmt.Sprintf("needs %s of %s, has %s", table.Bytes(need), what, table.Bytes(have))
+	return fmt.Sprintf("needs %s of %s, has %s", words.Bytes(need), what, words.Bytes(have))
 }
 
 // chosenClusters returns which clusters the spec chooses.

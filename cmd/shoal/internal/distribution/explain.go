@@ -9,7 +9,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/diagnosis"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // explanation is what Explain prints.
@@ -84,15 +84,15 @@ func (f explanation) print(about selection, phase v1alpha1.Phase, asJSON bool, o
 // page returns the finding as human-readable text.
 func (f explanation) page() string {
 	var text strings.Builder
-	fmt.Fprintln(&text, table.OneLine(f.Summary))
+	fmt.Fprintln(&text, words.OneLine(f.Summary))
 	if f.Advice != "" {
-		fmt.Fprintln(&text, "To do:", table.OneLine(f.Advice))
+		fmt.Fprintln(&text, "To do:", words.OneLine(f.Advice))
 	}
 	for _, line := range f.Pace.lines() {
-		fmt.Fprintln(&text, table.OneLine(line))
+		fmt.Fprintln(&text, words.OneLine(line))
 	}
 	for _, note := range f.Notes {
-		fmt.Fprintln(&text, "Note:", table.OneLine(note))
+		fmt.Fprintln(&text, "Note:", words.OneLine(note))
 	}
 	if len(f.Evidence) > 0 {
 		var rows [][]string
@@ -100,7 +100,7 @@ func (f explanation) page() string {
 			rows = append(rows, []string{e.Kind, e.Name, e.State, e.Message})
 		}
 		fmt.Fprintln(&text, "\nFound in:")
-		for line := range strings.Lines(table.Text(rows)) {
+		for line := range strings.Lines(words.Table(rows)) {
 			text.WriteString("  " + line)
 		}
 	}

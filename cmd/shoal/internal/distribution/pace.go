@@ -11,7 +11,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/diagnosis"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -133,7 +133,7 @@ func (p *pace) lines() (lines []string) {
 		return nil
 	}
 	if p.Kind != "" {
-		rate := table.Bytes(p.BytesPerSecond) + "/s"
+		rate := words.Bytes(p.BytesPerSecond) + "/s"
 		if p.AgeSeconds > 0 {
 			rate += fmt.Sprintf(" (measured %s ago)", time.Duration(p.AgeSeconds)*time.Second)
 		}

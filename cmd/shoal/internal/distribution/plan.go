@@ -19,7 +19,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // PlanOptions are the options of Plan.
@@ -64,7 +64,7 @@ func (c *Client) Plan(ctx context.Context, opts PlanOptions) error {
 			continue
 		}
 		if n := len(e.Problems); n > 0 {
-			errs = append(errs, fmt.Errorf("modeldistribution %s/%s: %s", e.Namespace, e.Name, table.Count(n, "problem", "problems")))
+			errs = append(errs, fmt.Errorf("modeldistribution %s/%s: %s", e.Namespace, e.Name, words.Count(n, "problem", "problems")))
 		}
 		if !opts.JSON {
 			if len(plans) > 0 {

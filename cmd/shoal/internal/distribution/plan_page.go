@@ -9,7 +9,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/diagnosis"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // page returns the estimate as human-readable text.
@@ -39,10 +39,10 @@ func (e *estimate) head() string {
 		rows = append(rows, []string{"Read:", "unknown, because the source cannot be listed"})
 	default:
 		rows = append(rows,
-			[]string{"Read:", fmt.Sprintf("%s, %d of %s", diagnosis.PartText(s.ReadBytes, s.Bytes), s.ReadFiles, table.Count(s.Files, "file", "files"))},
-			[]string{"Reused:", fmt.Sprintf("%s, %d of %s", diagnosis.PartText(s.ReusedBytes, s.ImageBytes), s.ReusedLayers, table.Count(s.Layers, "layer", "layers"))})
+			[]string{"Read:", fmt.Sprintf("%s, %d of %s", diagnosis.PartText(s.ReadBytes, s.Bytes), s.ReadFiles, words.Count(s.Files, "file", "files"))},
+			[]string{"Reused:", fmt.Sprintf("%s, %d of %s", diagnosis.PartText(s.ReusedBytes, s.ImageBytes), s.ReusedLayers, words.Count(s.Layers, "layer", "layers"))})
 	}
-	return table.Text(rows)
+	return words.Table(rows)
 }
 
 func (e *estimate) registryTable() string {
@@ -57,7 +57,7 @@ func (e *estimate) registryTable() string {
 		case r.Error != "":
 			message = "its content is unknown"
 		case r.MountBytes > 0:
-			message = table.Bytes(r.MountBytes) + " are in another repository of this registry, and are sent only if it cannot mount them"
+			message = words.Bytes(r.MountBytes) + " are in another repository of this registry, and are sent only if it cannot mount them"
 		}
 		rows = append(rows, []string{r.Reference, r.Region, r.By, sent, message})
 	}
@@ -73,26 +73,26 @@ func (t *trafficEstimate) text() string {
 		hub = "taken to be " + hub
 	}
 	if t.SavedBytes > 0 {
-		hub += fmt.Sprintf("; a hub in %s would save %s", t.BetterHubRegion, table.Bytes(t.SavedBytes))
+		hub += fmt.Sprintf("; a hub in %s would save %s", t.BetterHubRegion, words.Bytes(t.SavedBytes))
 	}
-	head := [][]string{{"Hub:", hub}, {"Traffic:", table.Bytes(t.Bytes) + " between regions"}}
+	head := [][]string{{"Hub:", hub}, {"Traffic:", words.Bytes(t.Bytes) + " between regions"}}
 	rows := [][]string{{"REGION", "LEAVING", "MESSAGE"}}
 	for _, r := range t.Regions {
 		message := ""
 		if r.ClusterBytes > 0 {
 			message = fmt.Sprintf("up to %s of it for clusters whose regions have no registry: %s",
-				table.Bytes(r.ClusterBytes), conditions.FirstOf(r.Clusters, ", "))
+				words.Bytes(r.ClusterBytes), conditions.FirstOf(r.Clusters, ", "))
 		}
-		rows = append(rows, []string{cmp.Or(r.Region, "(unknown)"), table.Bytes(r.Bytes), message})
+		rows = append(rows, []string{cmp.Or(r.Region, "(unknown)"), words.Bytes(r.Bytes), message})
 	}
-	return joinParts(table.Text(head), tableOrNothing(rows))
+	return joinParts(words.Table(head), tableOrNothing(rows))
 }
 
 func (e *estimate) clusterLines() string {
 	c := e.Clusters
 	rows := [][]string{{"Clusters:", c.Chosen}}
 	if !c.Preload {
-		return table.Text(append(rows, []string{"Nodes:", "none until a Pod asks for the model"}))
+		return words.Table(append(rows, []string{"Nodes:", "none until a Pod asks for the model"}))
 	}
 	match := "all"
 	if c.Match != "" {
@@ -105,11 +105,11 @@ func (e *estimate) clusterLines() string {
 	case v1alpha1.TierMemory:
 		where = "on disk and in memory"
 	}
-	here := table.Count(c.Wanted, "node", "nodes")
+	here := words.Count(c.Wanted, "node", "nodes")
 	if len(c.Nodes) > c.Wanted {
-		here = fmt.Sprintf("%d of %s", c.Wanted, table.Count(len(c.Nodes), "node", "nodes"))
+		here = fmt.Sprintf("%d of %s", c.Wanted, words.Count(len(c.Nodes), "node", "nodes"))
 	}
-	return table.Text(append(rows, []string{"Nodes:", fmt.Sprintf("%s, %s; %s in the kubeconfig's cluster", match, where, here)}))
+	return words.Table(append(rows, []string{"Nodes:", fmt.Sprintf("%s, %s; %s in the kubeconfig's cluster", match, where, here)}))
 }
 
 func (e *estimate) nodeTable() string {
@@ -138,7 +138,7 @@ func list(title string, lines []string) string {
 	}
 	var text strings.Builder
 	for _, line := range lines {
-		text.WriteString("  " + table.OneLine(line) + "\n")
+		text.WriteString("  " + words.OneLine(line) + "\n")
 	}
 	return title + "\n" + text.String()
 }

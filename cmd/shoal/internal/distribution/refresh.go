@@ -16,7 +16,7 @@ import (
 	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/source/modelhub/clientcache"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // Refresh moves models that Pods have named to the present files of their source, and waits until new Pods get these.
@@ -147,7 +147,7 @@ func (c *Client) awaitRefresh(ctx context.Context, before *v1alpha1.ModelDistrib
 	fmt.Fprint(out, describeMove(before, now))
 	for _, d := range settled {
 		for _, text := range modeluse.OnEarlierRevisions(d) {
-			fmt.Fprintln(out, table.OneLine(text))
+			fmt.Fprintln(out, words.OneLine(text))
 		}
 	}
 	return nil

@@ -24,7 +24,7 @@ import (
 	"github.com/shoal-project/shoal/controller/diagnosis"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // This file lists and deletes the images in the built-in registry that have outlasted their ModelDistributions.
@@ -69,9 +69,9 @@ func retainedText(all []shoalv1alpha1.RetainedImage, now time.Time) string {
 	for _, image := range all {
 		stored := image.Spec.Image
 		state := conditions.Truncate(retainedState(image), longestState)
-		rows = append(rows, []string{stored.Name, table.Bytes(stored.Bytes), ageText(stored.Since, now), state})
+		rows = append(rows, []string{stored.Name, words.Bytes(stored.Bytes), ageText(stored.Since, now), state})
 	}
-	return "\nThe built-in registry retains these images of deleted models. To delete one, run: shoal delete-image IMAGE\n" + table.Text(rows)
+	return "\nThe built-in registry retains these images of deleted models. To delete one, run: shoal delete-image IMAGE\n" + words.Table(rows)
 }
 
 func retainedState(image shoalv1alpha1.RetainedImage) string {

@@ -13,7 +13,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/diagnosis"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // This file prints what nodes have. All of it needs the ClusterRole shoal-viewer.
@@ -103,7 +103,7 @@ func nodesTable(all []nodeview.Node) string {
 			reasons = append(reasons, p.Reason)
 		}
 		if n.Failed > 0 {
-			reasons = append(reasons, table.Count(n.Failed, "failed model", "failed models"))
+			reasons = append(reasons, words.Count(n.Failed, "failed model", "failed models"))
 		}
 		slices.Sort(reasons)
 		rows = append(rows, []string{
@@ -111,13 +111,13 @@ func nodesTable(all []nodeview.Node) string {
 			strings.Join(slices.Compact(reasons), ", "),
 		})
 	}
-	return table.Text(rows)
+	return words.Table(rows)
 }
 
 func nodePage(n nodeview.NodeModels, now time.Time) string {
 	stored := n.StoredText()
 	if n.OtherBytes > 0 {
-		stored += ", which is " + table.Bytes(n.OtherBytes) + " more than the sizes of these models"
+		stored += ", which is " + words.Bytes(n.OtherBytes) + " more than the sizes of these models"
 	}
 	head := [][]string{{"Node:", n.Name}, {"Cluster:", n.Cluster}, {"Stored:", stored}, {"Free:", n.FreeText()}, {"Room:", n.RoomText()}}
 	if text := nodeview.ReceivedText(n.Received); text != "" {
@@ -137,7 +137,7 @@ func nodePage(n nodeview.NodeModels, now time.Time) string {
 		rows = append(rows, []string{namespace, name, m.State, size, m.PodsText(), m.LastUsedText(now), m.Message})
 		gaps = append(gaps, m.Gaps...)
 	}
-	return joinParts(table.Text(head), tableOrNothing(rows), gapLines(gaps))
+	return joinParts(words.Table(head), tableOrNothing(rows), gapLines(gaps))
 }
 
 // printEach prints something about each of the models that o.Name stands for. Unless that is one name,

@@ -14,7 +14,7 @@ import (
 	"github.com/shoal-project/shoal/controller/diagnosis"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // column is a column of statusTable. It is left out unless isShown.
@@ -56,7 +56,7 @@ func statusTable(all []statusItem, namespaces bool, now time.Time) string {
 			rows[1+i] = append(rows[1+i], c.cell(d))
 		}
 	}
-	return table.Text(rows)
+	return words.Table(rows)
 }
 
 // modelText returns MODEL:VERSION. For the model of an annotation, these only repeat its name, so it returns the source.
@@ -88,7 +88,7 @@ func gapLines(gaps []string) string {
 	}
 	var text strings.Builder
 	for _, gap := range gaps {
-		fmt.Fprintln(&text, table.OneLine(gap))
+		fmt.Fprintln(&text, words.OneLine(gap))
 	}
 	return text.String()
 }
@@ -129,7 +129,7 @@ func statusHead(d *v1alpha1.ModelDistribution, use *nodeview.Use, now time.Time)
 		rows = append(rows, []string{"Verified:", d.Status.Verified})
 	}
 	if d.Status.Digest != "" {
-		rows = append(rows, []string{"Image:", d.Status.Digest + ", " + table.Bytes(d.Status.Bytes)})
+		rows = append(rows, []string{"Image:", d.Status.Digest + ", " + words.Bytes(d.Status.Bytes)})
 	}
 	signed := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionSigned)
 	if signed != nil && signed.Status == metav1.ConditionTrue { // otherwise conditionTable has it
@@ -147,13 +147,13 @@ func statusHead(d *v1alpha1.ModelDistribution, use *nodeview.Use, now time.Time)
 	case observed < d.Generation:
 		rows = append(rows, []string{"Stale:", fmt.Sprintf("the status is from generation %d of the spec, the spec is at generation %d", observed, d.Generation)})
 	}
-	return table.Text(rows)
+	return words.Table(rows)
 }
 
 // packingLine returns the progress of packing, or "" if there is none to show.
 func packingLine(d *v1alpha1.ModelDistribution) string {
 	if text := diagnosis.PackingText(d); text != "" {
-		return table.Text([][]string{{"Packed:", text}})
+		return words.Table([][]string{{"Packed:", text}})
 	}
 	return ""
 }

@@ -7,7 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // joinParts puts an empty line between the parts of a page. It leaves out empty parts.
@@ -26,7 +26,7 @@ func tableOrNothing(rows [][]string) string {
 	if len(rows) == 1 {
 		return ""
 	}
-	return table.Text(rows)
+	return words.Table(rows)
 }
 
 // ageText returns the age of an object in the format of kubectl, such as 26m.

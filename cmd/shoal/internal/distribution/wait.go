@@ -15,7 +15,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/diagnosis"
 	"github.com/shoal-project/shoal/internal/text/progress"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // waitForAll waits for all objects in parallel, and sets their phases. It joins the errors of those that do not become
@@ -150,7 +150,7 @@ func waitLine(d *v1alpha1.ModelDistribution) string {
 	if s.Packed != "" {
 		packed := "packed " + s.Packed
 		if p := d.Status.Packing; p != nil && p.BytesPerSecond > 0 && d.Status.Digest == "" {
-			packed += fmt.Sprintf(" (%s/s, %s left)", table.Bytes(p.BytesPerSecond), diagnosis.PackingTimeText(p))
+			packed += fmt.Sprintf(" (%s/s, %s left)", words.Bytes(p.BytesPerSecond), diagnosis.PackingTimeText(p))
 		}
 		parts = append(parts, packed)
 	}
@@ -159,5 +159,5 @@ func waitLine(d *v1alpha1.ModelDistribution) string {
 			parts = append(parts, part.name+" "+part.value)
 		}
 	}
-	return table.OneLine(strings.Join(parts, ", "))
+	return words.OneLine(strings.Join(parts, ", "))
 }

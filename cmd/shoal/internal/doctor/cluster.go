@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/internal/kube"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // enforceLabel is the level of Pod Security in a namespace.
@@ -38,7 +38,7 @@ func judgeCluster(r *Report, cfg *Config, f *facts) {
 		r.add(checkCluster, Error, "no node could run a peer",
 			"add a Linux node that is not virtual, or correct the Helm values peer.nodeSelector and peer.affinity")
 	}
-	says := "Kubernetes " + f.kubernetes + " with " + table.Count(len(f.nodes.value), "node", "nodes")
+	says := "Kubernetes " + f.kubernetes + " with " + words.Count(len(f.nodes.value), "node", "nodes")
 	if !f.isInstalled() {
 		says += "; Shoal is not installed"
 	}
@@ -81,7 +81,7 @@ func judgeVolumes(r *Report, cfg *Config, f *facts) {
 		case whyNot == "":
 			r.add(CheckVolumes, OK, string(kind)+": "+yes, "")
 		case len(users) > 0:
-			r.add(CheckVolumes, Error, fmt.Sprintf("%s: needed by %s, but %s", kind, table.Names(users), whyNot),
+			r.add(CheckVolumes, Error, fmt.Sprintf("%s: needed by %s, but %s", kind, words.Names(users), whyNot),
 				"or set spec.targets.clusters.volume to CSI")
 		default:
 			r.add(CheckVolumes, OK, string(kind)+": not supported; "+whyNot, "")
@@ -89,7 +89,7 @@ func judgeVolumes(r *Report, cfg *Config, f *facts) {
 	}
 	if !r.skips(f.imageVolumes.err, CheckVolumes) {
 		able := slices.DeleteFunc(slices.Clone(f.nodes.value), func(n corev1.Node) bool { return !kube.ImageVolumesOnNode(&n) })
-		yes := fmt.Sprintf("supported on %d of %s", len(able), table.Count(len(f.nodes.value), "node", "nodes"))
+		yes := fmt.Sprintf("supported on %d of %s", len(able), words.Count(len(f.nodes.value), "node", "nodes"))
 		if f.servesOnlyClaims(cfg) {
 			yes += ", but with peer.containerd.enabled=false, each kubelet pulls the image from your registry itself"
 		}

@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // transferCost is what a component needs to move bytes.
@@ -44,7 +44,7 @@ func judgeCPU(r *Report, _ *Config, f *facts) {
 		do := fmt.Sprintf("set the Helm value %s=%dm; the chart's file platforms/fast-nodes.yaml has all requests for 25 Gbit/s",
 			cost.value, milliCPUs)
 		if small := f.tooSmallFor(cost.component, milliCPUs); len(small) > 0 {
-			do = "preload models, or use nodes with more CPUs: such a request would crowd out the Pods of " + table.Names(small)
+			do = "preload models, or use nodes with more CPUs: such a request would crowd out the Pods of " + words.Names(small)
 		}
 		r.addEach(checkCPU, OK, slow, do)
 	}

@@ -22,7 +22,7 @@ import (
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/distribution"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // Config says what to check.
@@ -124,7 +124,7 @@ func judge(cfg *Config, f *facts) Report {
 }
 
 func (r *Report) add(check string, level Level, says, do string) {
-	r.Findings = append(r.Findings, Finding{check, level, table.OneLine(says), table.OneLine(do)})
+	r.Findings = append(r.Findings, Finding{check, level, words.OneLine(says), words.OneLine(do)})
 }
 
 // fine adds a finding of the level OK, unless the check has found something else.
@@ -153,7 +153,7 @@ func (g groups) add(key, name string) { g[key] = append(g[key], name) }
 func (g groups) String() string {
 	var parts []string
 	for _, key := range slices.Sorted(maps.Keys(g)) {
-		parts = append(parts, key+" ("+table.Names(g[key])+")")
+		parts = append(parts, key+" ("+words.Names(g[key])+")")
 	}
 	return strings.Join(parts, "; ")
 }
@@ -161,7 +161,7 @@ func (g groups) String() string {
 // addEach adds one finding for each key of g, with the names that it is about.
 func (r *Report) addEach(check string, level Level, g groups, do string) {
 	for _, says := range slices.Sorted(maps.Keys(g)) {
-		r.add(check, level, table.Names(g[says])+": "+says, do)
+		r.add(check, level, words.Names(g[says])+": "+says, do)
 	}
 }
 
@@ -190,7 +190,7 @@ func (r Report) Print(out io.Writer, asJSON bool) error {
 		}
 	}
 	if skipped := r.Count(Skipped); r.Count(Warning, Error) == 0 && skipped > 0 {
-		fmt.Fprintf(&text, "\nNo problem was found, but %s skipped.\n", table.Count(skipped, "check was", "checks were"))
+		fmt.Fprintf(&text, "\nNo problem was found, but %s skipped.\n", words.Count(skipped, "check was", "checks were"))
 	} else if r.Count(Warning, Error) == 0 {
 		text.WriteString("\nNo problem was found.\n")
 	}

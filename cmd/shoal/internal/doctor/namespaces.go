@@ -8,7 +8,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // namespaceList is a value of the chart that puts an object into each of some namespaces. If a namespace is deleted,
@@ -132,13 +132,13 @@ func judgeNamespaces(r *Report, _ *Config, f *facts) {
 			steps = append(steps, createNamespace(name))
 		}
 		r.add(checkNamespaces, Warning,
-			table.Names(deleted)+": deleted, but still in "+strings.Join(values, " and ")+", so Helm cannot upgrade Shoal",
+			words.Names(deleted)+": deleted, but still in "+strings.Join(values, " and ")+", so Helm cannot upgrade Shoal",
 			"drop what is deleted with the Helm values "+strings.Join(shorter, " and ")+", or "+
 				strings.Join(append(steps, helmAgain), ", then "))
 	}
 	for _, l := range f.lists.value {
 		if len(l.lacking) > 0 {
-			r.add(checkNamespaces, l.level, table.Names(l.lacking)+": the "+l.kind+" "+l.name+" of "+l.value+
+			r.add(checkNamespaces, l.level, words.Names(l.lacking)+": the "+l.kind+" "+l.name+" of "+l.value+
 				" is missing, as in a namespace that was created again, so "+l.effect+" there", helmAgain)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
 )
 
@@ -38,15 +38,15 @@ func judgePace(r *Report, nodes map[string]nodespeed.Speeds, size int64) {
 			return cmp.Or(cmp.Compare(diskWait(nodes[a], size), diskWait(nodes[b], size)),
 				cmp.Compare(nodes[b].WriteRate, nodes[a].WriteRate))
 		})
-		r.add(CheckDisks, OK, table.Names(slow)+": "+describeSlowDisk(worst, nodes[worst], size), fasterDisk)
+		r.add(CheckDisks, OK, words.Names(slow)+": "+describeSlowDisk(worst, nodes[worst], size), fasterDisk)
 	}
 	if len(fast) > 0 {
-		r.add(CheckDisks, OK, table.Names(fast)+": the disk keeps up with the link, or with 10 Gbit/s if that reports no speed", "")
+		r.add(CheckDisks, OK, words.Names(fast)+": the disk keeps up with the link, or with 10 Gbit/s if that reports no speed", "")
 	}
 	if len(unknown) > 0 {
 		least := slices.MinFunc(unknown, func(a, b string) int { return cmp.Compare(nodes[a].WriteCache, nodes[b].WriteCache) })
 		r.add(CheckDisks, OK, fmt.Sprintf("%s: the disk's rate is not known; it matters for models of more than about %s",
-			table.Names(unknown), table.Bytes(nodes[least].WriteCache)), "")
+			words.Names(unknown), words.Bytes(nodes[least].WriteCache)), "")
 	}
 }
 
@@ -61,12 +61,12 @@ func describeSlowDisk(node string, s nodespeed.Speeds, size int64) string {
 		verdict, link = "probably sets", fmt.Sprintf("reports no speed; %.1f Gbit/s would keep up", float64(s.WriteRate)*8/1e9)
 	}
 	text := fmt.Sprintf("the disk, not the link, %s the pace of large models. %s writes about %d MB/s, and its link %s. "+
-		"About %s can wait in memory", verdict, node, s.WriteRate/1e6, link, table.Bytes(s.WriteCache))
+		"About %s can wait in memory", verdict, node, s.WriteRate/1e6, link, words.Bytes(s.WriteCache))
 	switch wait := diskWait(s, size); {
 	case wait > 0:
-		return fmt.Sprintf("%s, so a model of %s needs the disk for about %s", text, table.Bytes(size), wait)
+		return fmt.Sprintf("%s, so a model of %s needs the disk for about %s", text, words.Bytes(size), wait)
 	case size > 0:
-		return fmt.Sprintf("%s, which is enough for a model of %s", text, table.Bytes(size))
+		return fmt.Sprintf("%s, which is enough for a model of %s", text, words.Bytes(size))
 	}
 	return text
 }
@@ -75,7 +75,7 @@ func describeSlowDisk(node string, s nodespeed.Speeds, size int64) string {
 // advice.
 func judgePages(r *Report, nodes []string) {
 	if len(nodes) > 0 {
-		r.add(CheckDisks, OK, table.Names(nodes)+": Linux gives models no pages of 2 MiB, so an engine that maps them loads more slowly",
+		r.add(CheckDisks, OK, words.Names(nodes)+": Linux gives models no pages of 2 MiB, so an engine that maps them loads more slowly",
 			"put peer.dir on XFS with Linux 5.18 or later, or on ext4 with Linux 6.16 or later; "+
 				"if it is there already, the node's memory is too fragmented")
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeprobe"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -71,7 +71,7 @@ func judgeProbedFiles(r *Report, cfg *Config, probes []probe) {
 	r.addEach(CheckDisks, Error, problems[CheckDisks], "")
 	r.addEach(CheckVolumes, Error, problems[CheckVolumes], "")
 	if cfg.Values.configuresContainerd() {
-		r.fine(CheckContainerd, "it will pull through Shoal on "+table.Count(len(probes), "probed node", "probed nodes"))
+		r.fine(CheckContainerd, "it will pull through Shoal on "+words.Count(len(probes), "probed node", "probed nodes"))
 	} else {
 		r.fine(CheckContainerd, "Shoal will not configure it")
 	}
@@ -126,8 +126,8 @@ func judgeProbedRegistries(r *Report, cfg *Config, probes []probe) {
 			do = "set the clocks of these nodes, or renew the registry's certificate"
 		}
 		if len(nodes) > 0 {
-			r.add(checkRegistries, Error, fmt.Sprintf("%s: cannot use %s: %s", table.Names(nodes), registry, why), do)
+			r.add(checkRegistries, Error, fmt.Sprintf("%s: cannot use %s: %s", words.Names(nodes), registry, why), do)
 		}
 	}
-	r.fine(checkRegistries, "the nodes reach "+table.Names(cfg.Registries)+"; no login was tried")
+	r.fine(checkRegistries, "the nodes reach "+words.Names(cfg.Registries)+"; no login was tried")
 }

@@ -21,7 +21,7 @@ import (
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/nodeprobe"
 	"github.com/shoal-project/shoal/controller/scheduling"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // probe is a Pod of package nodeprobe.
@@ -165,7 +165,7 @@ func runProbes(ctx context.Context, cfg *Config, all []corev1.Node) (probes []pr
 		return nil, err
 	}
 	defer removeProbes(ctx, cfg, namespace, run)
-	fmt.Fprintf(cfg.Progress, "Starting a Pod on %s, in the namespace %s.\n", table.Count(len(nodes), "node", "nodes"), namespace)
+	fmt.Fprintf(cfg.Progress, "Starting a Pod on %s, in the namespace %s.\n", words.Count(len(nodes), "node", "nodes"), namespace)
 	pods := cfg.Kube.CoreV1().Pods(namespace)
 	for i, node := range nodes {
 		var others []string // the next two in a ring, so that one closed node does not hide another

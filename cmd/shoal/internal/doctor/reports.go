@@ -17,7 +17,7 @@ import (
 	"github.com/shoal-project/shoal/controller/diagnosis"
 	"github.com/shoal-project/shoal/internal/kube/nodeview"
 	"github.com/shoal-project/shoal/internal/text/stuck"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/internal/traffic/nodespeed"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
@@ -89,7 +89,7 @@ func judgeReports(r *Report, _ *Config, f *facts) {
 		}
 		for _, p := range c.Problems() {
 			check, level := checkOf(p)
-			r.add(check, level, inCluster(c, table.Names(p.Nodes))+": "+p.Message, "")
+			r.add(check, level, inCluster(c, words.Names(p.Nodes))+": "+p.Message, "")
 		}
 	}
 	if _, err := f.reporting(); r.skips(err, CheckContainerd, checkPorts) {
@@ -125,7 +125,7 @@ func judgeUnheard(r *Report, c *nodeview.Cluster, f *facts) {
 		}
 	}
 	if len(unheard) > 0 {
-		r.add(checkPorts, Error, table.Names(unheard)+": the peer runs, but does not reach the tracker",
+		r.add(checkPorts, Error, words.Names(unheard)+": the peer runs, but does not reach the tracker",
 			fmt.Sprintf("let the nodes reach ports 7070, 7071 and %d of Shoal's Pods, and check their clocks; "+
 				"the peer's log has the error", f.workload(controllerName).ports["https"]))
 	}
@@ -147,14 +147,14 @@ func judgeRoom(r *Report, cfg *Config, room map[string]int64) {
 	slices.Sort(full)
 	slices.Sort(small)
 	if len(full) > 0 {
-		r.add(CheckDisks, Warning, table.Names(full)+": no room for another model", moreRoom)
+		r.add(CheckDisks, Warning, words.Names(full)+": no room for another model", moreRoom)
 	}
 	if len(small) > 0 {
 		r.add(CheckDisks, Warning, fmt.Sprintf("%s: no room for a model of %s; %s has room for %s",
-			table.Names(small), table.Bytes(cfg.ModelSize), small[0], table.Bytes(room[small[0]])), moreRoom)
+			words.Names(small), words.Bytes(cfg.ModelSize), small[0], words.Bytes(room[small[0]])), moreRoom)
 	}
 	if len(room) > 0 {
-		r.fine(CheckDisks, "each node has room for at least "+table.Bytes(least))
+		r.fine(CheckDisks, "each node has room for at least "+words.Bytes(least))
 	}
 }
 
@@ -218,9 +218,9 @@ func judgeFit(r *Report, c *nodeview.Cluster, k int, size int64) {
 		}
 		fitsSomewhere = fitsSomewhere || fits
 	}
-	model := fmt.Sprintf("%s (%s)", c.Models[k].Name, table.Bytes(size))
+	model := fmt.Sprintf("%s (%s)", c.Models[k].Name, words.Bytes(size))
 	if len(failing) > 0 {
-		r.add(CheckDisks, Error, inCluster(c, table.Names(failing))+": no room for "+model, moreRoom)
+		r.add(CheckDisks, Error, inCluster(c, words.Names(failing))+": no room for "+model, moreRoom)
 	} else if !fitsSomewhere && size > 0 {
 		r.add(CheckDisks, Warning, inCluster(c, "no node")+" has room for "+model, moreRoom)
 	}
@@ -257,7 +257,7 @@ func judgeModels(r *Report, _ *Config, f *facts) {
 		r.fine(checkRegistries, "hub and mirrors report no problem with the registries of the models")
 	}
 	if n := len(f.distributions.value); n > 0 {
-		r.fine(checkModels, table.Count(n, "ModelDistribution needs", "ModelDistributions need")+" no help")
+		r.fine(checkModels, words.Count(n, "ModelDistribution needs", "ModelDistributions need")+" no help")
 	}
 }
 
@@ -297,7 +297,7 @@ func judgeWrites(r *Report, d *v1alpha1.ModelDistribution) {
 	if c := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionPackaged); c != nil && c.Reason == conditions.ReasonFailed {
 		source := meta.FindStatusCondition(d.Status.Conditions, v1alpha1.ConditionSourceResolved)
 		if source == nil || !conditions.NeedsAction(source.Reason) {
-			r.add(checkRegistries, Error, "the hub cannot pack into "+table.Names(references)+": "+c.Message, "")
+			r.add(checkRegistries, Error, "the hub cannot pack into "+words.Names(references)+": "+c.Message, "")
 		}
 	}
 }

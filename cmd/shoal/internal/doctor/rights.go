@@ -12,7 +12,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -111,9 +111,9 @@ func unusedNamespaces(f *facts) (says, do string) {
 	case granted.everywhere && len(needed) == 0:
 		return says + " in all namespaces, and no model needs that", "set " + onlySecretsOf(nil)
 	case granted.everywhere:
-		return says + " in all namespaces, and models need that only in " + table.Names(needed), "set " + onlySecretsOf(needed)
+		return says + " in all namespaces, and models need that only in " + words.Names(needed), "set " + onlySecretsOf(needed)
 	case len(unused) > 0:
-		return says + " in " + table.Names(unused) + ", where no model needs that", "set " + onlySecretsOf(kept)
+		return says + " in " + words.Names(unused) + ", where no model needs that", "set " + onlySecretsOf(kept)
 	}
 	return "", ""
 }
@@ -137,7 +137,7 @@ func unusedACRRole(f *facts) (says, do string) {
 	if len(users) == 0 || !slices.Contains(f.controllerList("acr-role-namespaces"), "*") {
 		return "", ""
 	}
-	return "all namespaces may use Shoal's roles for ACR, and models need them only in " + table.Names(users),
+	return "all namespaces may use Shoal's roles for ACR, and models need them only in " + words.Names(users),
 		"set hub.roles.acrNamespaces=" + helmList(users)
 }
 
@@ -234,7 +234,7 @@ func unusedControlPlanes(f *facts) (says, do string) {
 		return "", ""
 	}
 	slices.Sort(idle)
-	return "privileged peers run on control planes that have no model: " + table.Names(idle),
+	return "privileged peers run on control planes that have no model: " + words.Names(idle),
 		"set peer.affinity as the chart's platforms/strict.yaml does; these nodes keep Shoal's files and settings"
 }
 

@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/internal/kube"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 const (
@@ -195,7 +195,7 @@ func judgeComponents(r *Report, cfg *Config, f *facts) {
 				helmAgain+"; if Helm does not manage the definitions, run kubectl apply --server-side -f charts/shoal/files/crds")
 		}
 	}
-	r.fine(checkComponents, table.Count(ready, "Pod is", "Pods are")+" ready in "+cfg.Namespace)
+	r.fine(checkComponents, words.Count(ready, "Pod is", "Pods are")+" ready in "+cfg.Namespace)
 }
 
 // firstNotReady returns a Pod of a component that is not ready with its reason, or "".

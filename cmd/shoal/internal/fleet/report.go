@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/shoal-project/shoal/controller/clusters"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // Access says how an administrator reaches a cluster: by a context of the kubeconfig, which can be empty, and the namespace of
@@ -76,7 +76,7 @@ func PrintList(w io.Writer, all []clusters.Cluster, asJSON bool) error {
 	if asJSON {
 		return json.NewEncoder(w).Encode(map[string]any{"items": items})
 	}
-	text := table.Text(rows)
+	text := words.Table(rows)
 	if len(all) == 0 {
 		text = "The hub has no other clusters. Add one: shoal cluster add NAME --context CONTEXT\n"
 	}

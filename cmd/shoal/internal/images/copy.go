@@ -11,7 +11,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/oci/ocilayout"
 	"github.com/shoal-project/shoal/internal/oci/registry"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 func copyCommand(cluster ClusterFlags) *cobra.Command {
@@ -132,7 +132,7 @@ func printCopy(cmd *cobra.Command, reference string, res *publish.CopyResult, as
 		"bytes": res.Bytes, "bytes_sent": res.BytesSent, "bytes_mounted": res.BytesMounted, "bytes_present": res.BytesPresent,
 	}
 	text := fmt.Sprintf("%s@%s: %s, %s sent, %s reused", reference, res.Root.Digest,
-		table.Bytes(res.Bytes), table.Bytes(res.BytesSent), table.Bytes(res.BytesMounted+res.BytesPresent))
+		words.Bytes(res.Bytes), words.Bytes(res.BytesSent), words.Bytes(res.BytesMounted+res.BytesPresent))
 	if res.Restored != nil {
 		out["restored"] = res.Restored.Error()
 		text += "; the model's metadata is restored"

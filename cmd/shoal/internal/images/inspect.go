@@ -15,7 +15,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/ordinary"
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/oci/registry"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 func inspectCommand(cluster ClusterFlags) *cobra.Command {
@@ -65,12 +65,12 @@ func printImage(w io.Writer, asJSON bool, reference string, image *model.Image, 
 			if f.Executable {
 				f.Path += " (executable)"
 			}
-			rows = append(rows, []string{table.Digest(l.Digest.String()), table.Bytes(f.Size), f.Path, table.Digest(f.SHA256.String())})
+			rows = append(rows, []string{words.Digest(l.Digest.String()), words.Bytes(f.Size), f.Path, words.Digest(f.SHA256.String())})
 		}
 	}
 	_, err := fmt.Fprintf(w, "%s@%s\n%s, %s, %s\n%s\n%s", reference, image.Digest(),
-		table.Count(len(image.Layers), "layer", "layers"), table.Count(files, "file", "files"),
-		table.Bytes(size), metadataLines(metadata), table.Text(rows))
+		words.Count(len(image.Layers), "layer", "layers"), words.Count(files, "file", "files"),
+		words.Bytes(size), metadataLines(metadata), words.Table(rows))
 	return err
 }
 
@@ -103,9 +103,9 @@ func printOrdinaryImage(ctx context.Context, w io.Writer, asJSON bool, repo *reg
 	}
 	rows := [][]string{{"LAYER", "SIZE", "TYPE"}}
 	for _, l := range image.Layers {
-		rows = append(rows, []string{table.Digest(l.Digest.String()), table.Bytes(l.Size), l.MediaType})
+		rows = append(rows, []string{words.Digest(l.Digest.String()), words.Bytes(l.Size), l.MediaType})
 	}
 	_, err = fmt.Fprintf(w, "%s@%s\n%s, %s\n%s\n\n%s", reference, image.Manifest.Digest,
-		table.Count(len(image.Layers), "layer", "layers"), table.Bytes(image.Size()), note, table.Text(rows))
+		words.Count(len(image.Layers), "layer", "layers"), words.Bytes(image.Size()), note, words.Table(rows))
 	return err
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/oci/registry"
 	"github.com/shoal-project/shoal/internal/oci/signature"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 func pullCommand(cluster ClusterFlags) *cobra.Command {
@@ -58,7 +58,7 @@ that model.sig covers are hashed before they appear. A rule with the mode warn o
 				return err
 			}
 			out := map[string]any{"digest": res.Digest, "files": res.Files, "bytes": res.Size, "bytes_received": res.BytesReceived}
-			text := fmt.Sprintf("%s: %d files, %s, verified", args[1], res.Files, table.Bytes(res.Size))
+			text := fmt.Sprintf("%s: %d files, %s, verified", args[1], res.Files, words.Bytes(res.Size))
 			if signer != "" {
 				out["signer"] = signer
 				text += ", signed by " + signer

@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 	"github.com/shoal-project/shoal/internal/model/publish"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 const pushHelp = `Pack the files of SOURCE as an OCI image, and push it to REF (registry/repository:tag).
@@ -136,8 +136,8 @@ func printPushed(cmd *cobra.Command, reference string, res *publish.PackResult, 
 		"digest": res.Image.Index.Digest, "layers": len(res.Image.Layers),
 		"layers_reused": res.LayersReused, "bytes_read": res.BytesRead, "bytes_sent": res.BytesSent,
 	}
-	text := fmt.Sprintf("%s: %s%s, %s read, %s sent\n", reference, table.Count(len(res.Image.Layers), "layer", "layers"), reused,
-		table.Bytes(res.BytesRead), table.Bytes(res.BytesSent))
+	text := fmt.Sprintf("%s: %s%s, %s read, %s sent\n", reference, words.Count(len(res.Image.Layers), "layer", "layers"), reused,
+		words.Bytes(res.BytesRead), words.Bytes(res.BytesSent))
 	if verified != "" {
 		out["verified"] = verified
 		text += "verified: " + verified + "\n"

@@ -13,8 +13,8 @@ import (
 	"github.com/shoal-project/shoal/cmd/shoal/internal/cli"
 	"github.com/shoal-project/shoal/internal/oci/ocilayout"
 	"github.com/shoal-project/shoal/internal/oci/signature"
-	"github.com/shoal-project/shoal/internal/text/table"
 	"github.com/shoal-project/shoal/internal/text/userinput"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 const verifyHelp = `Check that a model is signed by a key, or as the chart's policy demands. The command needs neither
@@ -105,7 +105,7 @@ func verifyImage(cmd *cobra.Command, rule *signature.Rule, from registryFlags, r
 	}
 	if signed.Files != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "reading %s to compare the files with model.sig\n",
-			table.Bytes(signed.image.Size()))
+			words.Bytes(signed.image.Size()))
 		result.Format, err = "model.sig", signed.Files.CheckImage(ctx, repo, signed.image)
 	}
 	return result, explainRefusal(err, rule, result.Reference)

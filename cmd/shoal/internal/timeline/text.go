@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/internal/text/problem"
-	"github.com/shoal-project/shoal/internal/text/table"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // Widths in characters.
@@ -55,7 +55,7 @@ func (t Timeline) Text() string {
 
 func (s step) label() string {
 	_, name := path.Split(s.Name)
-	label := []rune(table.OneLine(string(s.Kind) + " " + name))
+	label := []rune(words.OneLine(string(s.Kind) + " " + name))
 	if len(label) > labelWidth {
 		return string(label[:labelWidth-3]) + "..."
 	}
@@ -109,7 +109,7 @@ func duration(seconds int64) string { return (time.Duration(seconds) * time.Seco
 // wrap returns text without control characters, in lines that fit the page. The first begins with prefix.
 func wrap(prefix, text string) string {
 	var lines strings.Builder
-	for rest := table.OneLine(text); rest != ""; prefix = strings.Repeat(" ", len(prefix)) {
+	for rest := words.OneLine(text); rest != ""; prefix = strings.Repeat(" ", len(prefix)) {
 		line := fmt.Sprintf("%.*s", pageWidth-len(prefix), rest)
 		if space := strings.LastIndex(line, " "); line != rest && space > 0 {
 			line = line[:space]

@@ -1,5 +1,5 @@
-// Package table aligns text in columns for people at a terminal. The commands of cmd/shoal print with it.
-package table
+// Package words aligns text in columns for people at a terminal. The commands of cmd/shoal print with it.
+package words
 
 import (
 	"cmp"
@@ -11,12 +11,12 @@ import (
 	"github.com/docker/go-units"
 )
 
-// Text returns rows with their cells aligned in columns. An empty cell is shown as a dash, except in the last column.
+// Table returns rows with their cells aligned in columns. An empty cell is shown as a dash, except in the last column.
 //
 //	NODE    DISK    MESSAGE
 //	node-1  100GiB
 //	node-2  -       the disk is full
-func Text(rows [][]string) string {
+func Table(rows [][]string) string {
 	var b strings.Builder
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
