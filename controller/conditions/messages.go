@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // MaxMessageBytes is the maximum length of a message in a status. The API server rejects conditions with more than
@@ -42,25 +43,6 @@ func Truncate(text string, limit int) string {
 	return strings.ToValidUTF8(text[:limit-len(end)], "") + end
 }
 
-// maxListed is the number of items that FirstOf lists.
-const maxListed = 3
-
-// FirstOf joins the first three items. For example, FirstOf({"a", "b", "c", "d", "e"}, ", ") is "a, b, c, and 2 more".
-func FirstOf(all []string, separator string) string {
-	if len(all) <= maxListed {
-		return strings.Join(all, separator)
-	}
-	return strings.Join(all[:maxListed], separator) + fmt.Sprintf("%sand %d more", separator, len(all)-maxListed)
-}
-
-// Count returns a number with its noun: "1 node" or "2 nodes".
-func Count(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprintf("%d %s", n, many)
-}
-
 // OneLine returns the text of an error without line breaks, which errors.Join inserts.
 func OneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
@@ -80,7 +62,7 @@ func PreloadOutlook(n v1alpha1.NodesStatus) string {
 		text = ", the last one is expected at about " + n.ReadyAt.UTC().Round(time.Minute).Format("15:04 UTC on January 2")
 	}
 	if n.Throttled > 0 {
-		text += fmt.Sprintf(". %s it slowly, because Pods there need CPU, disk or memory", Count(int(n.Throttled), "node fetches", "nodes fetch"))
+		text += fmt.Sprintf(". %s it slowly, because Pods there need CPU, disk or memory", words.Count(int(n.Throttled), "node fetches", "nodes fetch"))
 	}
 	return text
 }

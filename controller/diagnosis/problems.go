@@ -229,13 +229,10 @@ func noPreference(d *v1alpha1.ModelDistribution) string {
 			names = append(names, c.Name)
 		}
 	}
-	switch {
-	case len(names) == 0 || d.Spec.Targets.Clusters == nil:
+	if len(names) == 0 || d.Spec.Targets.Clusters == nil {
 		return ""
-	case len(names) > 3:
-		names = append(names[:3], fmt.Sprint(len(names)-3, " more"))
 	}
-	return " In " + strings.Join(names, ", ") + ", new Pods do not prefer the nodes that have it: upgrade Shoal there, and check the Helm value steering.enabled."
+	return " In " + words.Names(names) + ", new Pods do not prefer the nodes that have it: upgrade Shoal there, and check the Helm value steering.enabled."
 }
 
 // findFailedSource finds a source that cannot be used or packed.

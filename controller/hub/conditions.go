@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // conditionWriter sets the conditions of a ModelDistribution. It has one method for each condition.
@@ -149,11 +150,11 @@ func (w conditionWriter) setSynced() {
 	case w.o.packed == "":
 		w.set(kind, false, conditions.ReasonWaiting, "the image is not packed yet")
 	case len(failed) > 0:
-		w.set(kind, false, conditions.ReasonFailed, conditions.FirstOf(failed, "; "))
+		w.set(kind, false, conditions.ReasonFailed, words.FirstOf(failed, "; "))
 	case len(pending) > 0:
 		w.set(kind, false, conditions.ReasonInProgress, "not copied yet: "+strings.Join(pending, ", "))
 	default:
-		w.set(kind, true, conditions.ReasonDone, conditions.Count(len(w.status.Registries), "registry has", "registries have")+" the image")
+		w.set(kind, true, conditions.ReasonDone, words.Count(len(w.status.Registries), "registry has", "registries have")+" the image")
 	}
 }
 
@@ -188,21 +189,21 @@ func (w conditionWriter) setDistributed() {
 	case w.md.Spec.Targets.Clusters == nil:
 		w.set(kind, true, conditions.ReasonNoClusters, "the spec names no clusters: the model is kept in the registries only")
 	case len(failed) > 0:
-		w.set(kind, false, conditions.ReasonFailed, conditions.FirstOf(failed, "; "))
+		w.set(kind, false, conditions.ReasonFailed, words.FirstOf(failed, "; "))
 	case len(taken) > 0:
-		w.set(kind, false, conditions.ReasonWaiting, conditions.FirstOf(taken, "; "))
+		w.set(kind, false, conditions.ReasonWaiting, words.FirstOf(taken, "; "))
 	case len(pending) > 0 && w.md.Spec.Paused:
-		w.set(kind, false, conditions.ReasonPaused, "spec.paused is true, and these clusters have no ModelReplica: "+conditions.FirstOf(pending, ", "))
+		w.set(kind, false, conditions.ReasonPaused, "spec.paused is true, and these clusters have no ModelReplica: "+words.FirstOf(pending, ", "))
 	case len(pending) > 0:
-		w.set(kind, false, conditions.ReasonWaiting, "these clusters wait until their registry has the image: "+conditions.FirstOf(pending, ", "))
+		w.set(kind, false, conditions.ReasonWaiting, "these clusters wait until their registry has the image: "+words.FirstOf(pending, ", "))
 	case len(unreachable) > 0:
-		w.set(kind, false, conditions.ReasonClusterUnreachable, conditions.FirstOf(unreachable, "; "))
+		w.set(kind, false, conditions.ReasonClusterUnreachable, words.FirstOf(unreachable, "; "))
 	case chosen == 0 && w.o.fleetErr != nil:
 		w.set(kind, false, conditions.ReasonClusterUnreachable, conditions.OneLine(w.o.fleetErr))
 	case chosen == 0:
 		w.set(kind, false, conditions.ReasonNoClusters, "no cluster of the hub matches spec.targets.clusters: correct it, or add a cluster with shoal cluster add or in the fleet's engine")
 	default:
-		w.set(kind, true, conditions.ReasonDone, conditions.Count(chosen, "cluster has", "clusters have")+" a ModelReplica")
+		w.set(kind, true, conditions.ReasonDone, words.Count(chosen, "cluster has", "clusters have")+" a ModelReplica")
 	}
 }
 
@@ -226,16 +227,16 @@ func (w conditionWriter) setPreloaded() {
 	case all.Failed > 0:
 		w.set(kind, false, conditions.ReasonFailed, fmt.Sprintf("%d of %d nodes cannot get the model: see status.clusters", all.Failed, all.Wanted))
 	case len(problems) > 0:
-		w.set(kind, false, reason, conditions.FirstOf(problems, "; "))
+		w.set(kind, false, reason, words.FirstOf(problems, "; "))
 	case held < all.Wanted:
 		w.set(kind, false, conditions.ReasonInProgress, fmt.Sprintf("%d of %d nodes hold the model", held, all.Wanted)+conditions.PreloadOutlook(all)+secondCopies(all))
 	case len(targets.PreloadConfig.Images) > 0 && all.WithImages < all.Wanted:
 		w.set(kind, false, conditions.ReasonInProgress, fmt.Sprintf("%d of %d nodes have preloadConfig.images: "+
 			"if this does not change, check that all clusters and their trackers run this release", all.WithImages, all.Wanted))
 	case len(lacks) > 0:
-		w.set(kind, false, lackReason, conditions.FirstOf(lacks, "; "))
+		w.set(kind, false, lackReason, words.FirstOf(lacks, "; "))
 	case len(pending) > 0:
-		w.set(kind, false, conditions.ReasonWaiting, "not complete yet: see the condition Preloaded of the ModelReplica in "+conditions.FirstOf(pending, ", "))
+		w.set(kind, false, conditions.ReasonWaiting, "not complete yet: see the condition Preloaded of the ModelReplica in "+words.FirstOf(pending, ", "))
 	default:
 		w.set(kind, true, conditions.ReasonDone, fmt.Sprintf("%d of %d nodes hold the model", held, all.Wanted)+secondCopies(all))
 	}
@@ -315,9 +316,9 @@ func (w conditionWriter) setReady() {
 	}
 	switch {
 	case len(notReady) > 0:
-		w.set(kind, false, reason, conditions.FirstOf(notReady, "; "))
+		w.set(kind, false, reason, words.FirstOf(notReady, "; "))
 	case len(unreachable) > 0:
-		w.setState(kind, metav1.ConditionUnknown, conditions.ReasonClusterUnreachable, conditions.FirstOf(unreachable, "; "))
+		w.setState(kind, metav1.ConditionUnknown, conditions.ReasonClusterUnreachable, words.FirstOf(unreachable, "; "))
 	case len(w.o.clusters) == 0:
 		w.set(kind, true, conditions.ReasonDone, "the registries have the model")
 	default:

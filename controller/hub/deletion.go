@@ -14,6 +14,7 @@ import (
 	"github.com/shoal-project/shoal/controller/packing"
 	"github.com/shoal-project/shoal/controller/record"
 	"github.com/shoal-project/shoal/controller/registries"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // This file deletes an object's images. An operation can wait behind copies for hours, so it looks
@@ -161,7 +162,7 @@ func (e tagErrors) Error() string {
 	for _, reference := range slices.Sorted(maps.Keys(e)) {
 		parts = append(parts, reference+": "+conditions.OneLine(e[reference]))
 	}
-	return conditions.FirstOf(parts, "; ")
+	return words.FirstOf(parts, "; ")
 }
 
 // unsharedLocations returns the locations of md whose image no other ModelDistribution names. For example, md pushes m:v1 to

@@ -12,6 +12,7 @@ import (
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
 	"github.com/shoal-project/shoal/controller/conditions"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // problemsOfClusters returns the messages of the chosen clusters in which a condition of the ModelReplica is false
@@ -52,14 +53,14 @@ func (w conditionWriter) setHealthy() {
 	before := apimeta.FindStatusCondition(w.status.Conditions, kind)
 	switch {
 	case w.o.builtIn.problem() != "":
-		w.set(kind, false, conditions.ReasonBuiltInRegistry, conditions.FirstOf(append([]string{w.o.builtIn.problem()}, problems...), "; "))
+		w.set(kind, false, conditions.ReasonBuiltInRegistry, words.FirstOf(append([]string{w.o.builtIn.problem()}, problems...), "; "))
 	case connecting && before != nil && before.Reason != conditions.ReasonUninstalled: // the hub has just started
 	case len(problems) > 0:
-		w.set(kind, false, reason, conditions.FirstOf(problems, "; "))
+		w.set(kind, false, reason, words.FirstOf(problems, "; "))
 	case len(unreachable) > 0:
-		w.setState(kind, metav1.ConditionUnknown, conditions.ReasonClusterUnreachable, conditions.FirstOf(unreachable, "; "))
+		w.setState(kind, metav1.ConditionUnknown, conditions.ReasonClusterUnreachable, words.FirstOf(unreachable, "; "))
 	case len(pending) > 0:
-		w.setState(kind, metav1.ConditionUnknown, conditions.ReasonWaiting, "these clusters have not reported yet: "+conditions.FirstOf(pending, ", "))
+		w.setState(kind, metav1.ConditionUnknown, conditions.ReasonWaiting, "these clusters have not reported yet: "+words.FirstOf(pending, ", "))
 	default:
 		w.set(kind, true, conditions.ReasonDone, "no cluster reports a problem")
 	}
@@ -77,7 +78,7 @@ func (w conditionWriter) setDeleting() {
 	message := "it is being deleted"
 	if len(waitsFor) > 0 {
 		until := w.o.deleting.Add(giveUpAfter).UTC().Format(time.TimeOnly)
-		message = fmt.Sprintf("it is being deleted, and Shoal tries again until %s UTC: %s", until, conditions.FirstOf(waitsFor, "; "))
+		message = fmt.Sprintf("it is being deleted, and Shoal tries again until %s UTC: %s", until, words.FirstOf(waitsFor, "; "))
 	}
 	w.set(v1alpha1.ConditionReady, false, conditions.ReasonDeleting, message)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // Reconcile implements reconcile.Reconciler.
@@ -103,7 +104,7 @@ func (h *reconciler) reportLeftovers(ctx context.Context, md *v1alpha1.ModelDist
 	report := func(reason, message string) { h.reportLeftover(ctx, md, reason, message) }
 	if len(todo.inUse) > 0 {
 		report("StillInUse", fmt.Sprintf("Pods still use the model in %s. The ModelReplica %s names them, and stays with its claims until they have ended",
-			conditions.FirstOf(todo.inUse, ", "), replicaName(md)))
+			words.FirstOf(todo.inUse, ", "), replicaName(md)))
 	}
 	if len(todo.giveUp) > 0 {
 		report("ClusterGivenUp", fmt.Sprintf("the ModelReplica %s could not be deleted within %s. The hub keeps trying, in: %s",

@@ -14,6 +14,7 @@ import (
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/text/stuck"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -122,7 +123,7 @@ func mirrorProblem(region *wire.RegionStatus) (p fault, blocks bool) {
 	case region.FullMirrors.Count > 0:
 		full := region.FullMirrors
 		return fault{conditions.ReasonMirrorFull, fmt.Sprintf("%d of %s unable to store more: %s: %s",
-			full.Count, conditions.Count(int(region.Mirrors), "mirror is", "mirrors are"), full.First.Node, full.First.Message,
+			full.Count, words.Count(int(region.Mirrors), "mirror is", "mirrors are"), full.First.Node, full.First.Message,
 		)}, region.RefusingMirrors.Count == region.Mirrors
 	}
 	return fault{}, false
@@ -135,7 +136,7 @@ func isolatedPeers(region *wire.RegionStatus) fault {
 	}
 	nodes := region.IsolatedNodes
 	return fault{wire.ProblemPeersUnreachable, fmt.Sprintf("%s cannot reach other peers: %s: %s",
-		conditions.Count(int(nodes.Count), "node", "nodes"), nodes.First.Node, nodes.First.Message)}
+		words.Count(int(nodes.Count), "node", "nodes"), nodes.First.Node, nodes.First.Message)}
 }
 
 // refusedNodes returns the problem of nodes beyond the tracker's limit.
@@ -145,7 +146,7 @@ func refusedNodes(region *wire.RegionStatus) fault {
 	}
 	nodes := region.RefusedNodes
 	return fault{reasonTooManyNodes, fmt.Sprintf("the status leaves out %s, such as %s: %s",
-		conditions.Count(int(nodes.Count), "node", "nodes"), nodes.First.Node, nodes.First.Message)}
+		words.Count(int(nodes.Count), "node", "nodes"), nodes.First.Node, nodes.First.Message)}
 }
 
 // unservedPods returns the problem of Pods that wait for a node with the model, while no node has it or will get it.
@@ -164,7 +165,7 @@ func (s *replicaState) unservedPods(m *wire.ModelStatus) fault {
 	}
 	return fault{reasonPodUnserved, fmt.Sprintf(
 		"Pods with shoal.dev/schedule: required stay Pending (%s), because no node has the model, and %s, or create the Pods without that label",
-		conditions.FirstOf(pods, ", "), fix)}
+		words.FirstOf(pods, ", "), fix)}
 }
 
 // staleLabels returns the problem of nodes that have the label for a model, but not the model.
@@ -176,7 +177,7 @@ func (s *replicaState) staleLabels() fault {
 	return fault{reasonStaleLabel, fmt.Sprintf(
 		"new Pods with shoal.dev/schedule: required can land on %s and wait there: the peer does not report the model, "+
 			"but the node keeps its label for a Pod that runs there. Run shoal doctor, and cordon the node until it is repaired",
-		conditions.FirstOf(nodes, ", "))}
+		words.FirstOf(nodes, ", "))}
 }
 
 // missedNodes returns the problem of Pods that had to download the model, although a node with it had room.
@@ -230,9 +231,9 @@ func (s *replicaState) noNodes() fault {
 
 // peersDownMessage describes the wanted nodes that do not report.
 func (s *replicaState) peersDownMessage(m *wire.ModelStatus) string {
-	message := fmt.Sprintf("the peer does not report on %d of %s", m.Silent, conditions.Count(int(m.Wanted), "node", "nodes"))
+	message := fmt.Sprintf("the peer does not report on %d of %s", m.Silent, words.Count(int(m.Wanted), "node", "nodes"))
 	if len(s.peers.notReady) > 0 {
-		message += ", and its Pod is not ready on " + conditions.FirstOf(s.peers.notReady, ", ")
+		message += ", and its Pod is not ready on " + words.FirstOf(s.peers.notReady, ", ")
 	}
 	return message + ": run " + describeCommand("peer")
 }

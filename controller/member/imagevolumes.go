@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/kube"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -47,5 +48,5 @@ func secondCopies(m *wire.ModelStatus) string {
 	if nodes.Count == 0 {
 		return ""
 	}
-	return fmt.Sprintf(". On %s, containerd has a second copy: %s: %s", conditions.Count(int(nodes.Count), "node", "nodes"), nodes.First.Node, nodes.First.Message)
+	return fmt.Sprintf(". On %s, containerd has a second copy: %s: %s", words.Count(int(nodes.Count), "node", "nodes"), nodes.First.Node, nodes.First.Message)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/text/stuck"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -88,7 +89,7 @@ func (s *replicaState) stuckProblems() (all []fault) {
 			for _, o := range others {
 				nodes = append(nodes, o.node)
 			}
-			message = fmt.Sprintf("node %s (also %s): %s", first.node, conditions.FirstOf(nodes, ", "), first.Message)
+			message = fmt.Sprintf("node %s (also %s): %s", first.node, words.FirstOf(nodes, ", "), first.Message)
 		}
 		if reason == stuck.FilesDamaged || reason == stuck.RunsUnsigned {
 			running = append(running, fault{reason, message})

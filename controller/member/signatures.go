@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/oci/signature"
 	"github.com/shoal-project/shoal/internal/text/stuck"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // The nodes check signatures. The member reports what they find, and makes no volume that goes past their check.
@@ -71,7 +72,7 @@ func withoutUnchecked(
 		advice = "the earlier claim is replaced after the end of its Pods"
 	}
 	return allowed, fmt.Sprintf("signatures are enforced in %s, and nodes cannot check them for the volume %s: %s. "+
-		"Running Pods go on", conditions.FirstOf(refused, ", "), kind, advice)
+		"Running Pods go on", words.FirstOf(refused, ", "), kind, advice)
 }
 
 // setSigned sets the condition Signed while nodes miss a signature. Its reason is conditions.ReasonNotSigned if no

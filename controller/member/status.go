@@ -15,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/oci/signature"
 	"github.com/shoal-project/shoal/internal/text/stuck"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/tracker/wire"
 )
 
@@ -147,7 +148,7 @@ func (s *replicaState) setVolumesReady() {
 	slices.Sort(s.users)
 	switch {
 	case !r.DeletionTimestamp.IsZero() && len(s.users) > 0:
-		message := "the model is deleted, and stays until the end of these Pods, which use it: " + conditions.FirstOf(s.users, ", ")
+		message := "the model is deleted, and stays until the end of these Pods, which use it: " + words.FirstOf(s.users, ", ")
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonInUse, strings.Join(append([]string{message}, s.plan.problems...), ". "))
 	case !r.DeletionTimestamp.IsZero():
 		steps := slices.Concat([]string{"the model is being deleted"}, s.plan.fluidWaits, s.plan.problems)
@@ -163,19 +164,19 @@ func (s *replicaState) setVolumesReady() {
 	case r.Spec.Volume == v1alpha1.VolumeImage:
 		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonDone, "Pods mount it as an image volume with the image "+r.Spec.Reference)
 	case len(s.plan.problems) > 0:
-		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonFailed, conditions.FirstOf(s.plan.problems, "; "))
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonFailed, words.FirstOf(s.plan.problems, "; "))
 	case !s.hasDriver && !expectsDriver:
 		s.setCondition(kind, metav1.ConditionFalse, "DriverMissing", "no node has the CSI driver "+Driver+", which mounts models: check that the Pods of the DaemonSet shoal-peer run")
 	case len(s.plan.fluidWaits) > 0 && r.Spec.Volume == v1alpha1.VolumeFluid:
-		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonWaiting, conditions.FirstOf(s.plan.fluidWaits, "; "))
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonWaiting, words.FirstOf(s.plan.fluidWaits, "; "))
 	case len(s.plan.pending) > 0:
-		message := fmt.Sprintf("the PVC %s is not bound yet in %s", r.Spec.ClaimName, conditions.FirstOf(s.plan.pending, ", "))
+		message := fmt.Sprintf("the PVC %s is not bound yet in %s", r.Spec.ClaimName, words.FirstOf(s.plan.pending, ", "))
 		if len(s.users) > 0 {
-			message += ". A deleted PVC is created again after the end of these Pods, which use it: " + conditions.FirstOf(s.users, ", ")
+			message += ". A deleted PVC is created again after the end of these Pods, which use it: " + words.FirstOf(s.users, ", ")
 		}
 		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonWaiting, message)
 	default:
-		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonDone, fmt.Sprintf("Pods mount it through the PVC %s, in %s", r.Spec.ClaimName, conditions.Count(len(r.Spec.Namespaces), "namespace", "namespaces")))
+		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonDone, fmt.Sprintf("Pods mount it through the PVC %s, in %s", r.Spec.ClaimName, words.Count(len(r.Spec.Namespaces), "namespace", "namespaces")))
 	}
 }
 
@@ -248,11 +249,11 @@ func (s *replicaState) setPreloaded() {
 		for _, n := range m.ThrottledNodes {
 			throttled = append(throttled, ". "+n.Node+": "+n.Message)
 		}
-		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonInProgress, fmt.Sprintf("%d of %d nodes hold it", held, n.Wanted)+conditions.PreloadOutlook(n)+conditions.FirstOf(throttled, "")+secondCopies(&m))
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonInProgress, fmt.Sprintf("%d of %d nodes hold it", held, n.Wanted)+conditions.PreloadOutlook(n)+words.FirstOf(throttled, "")+secondCopies(&m))
 	case p.NodeCount != nil && n.Wanted < *p.NodeCount && !s.replica.Spec.Paused:
-		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonTooFewNodes, fmt.Sprintf("%s it, and preloadConfig.nodeCount is %d: no other ready node has the labels of preloadConfig.nodeSelector and runs Shoal", conditions.Count(int(n.Wanted), "node holds", "nodes hold"), *p.NodeCount))
+		s.setCondition(kind, metav1.ConditionFalse, conditions.ReasonTooFewNodes, fmt.Sprintf("%s it, and preloadConfig.nodeCount is %d: no other ready node has the labels of preloadConfig.nodeSelector and runs Shoal", words.Count(int(n.Wanted), "node holds", "nodes hold"), *p.NodeCount))
 	default:
-		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonDone, conditions.Count(int(n.Wanted), "node holds", "nodes hold")+" it"+secondCopies(&m))
+		s.setCondition(kind, metav1.ConditionTrue, conditions.ReasonDone, words.Count(int(n.Wanted), "node holds", "nodes hold")+" it"+secondCopies(&m))
 	}
 }
 

@@ -15,9 +15,9 @@ import (
 
 	shoalv1alpha1 "github.com/shoal-project/shoal/api/shoal/v1alpha1"
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/kube"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 const (
@@ -119,7 +119,7 @@ func (p *volumePlan) planNamespace(r *shoalv1alpha1.ModelReplica, namespace stri
 	case pv != nil && isOtherKind(r, pv): // the kubelet could not unmount a volume whose driver has changed
 		if stay = existing.inUse(namespace); stay {
 			p.problems = append(p.problems, fmt.Sprintf("the PVC %s/%s has an earlier kind of volume, which is replaced after the end of these Pods: %s",
-				namespace, newPVC.Name, conditions.FirstOf(existing.users[namespace], ", ")))
+				namespace, newPVC.Name, words.FirstOf(existing.users[namespace], ", ")))
 		}
 		p.pending = append(p.pending, namespace)
 		return stay

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/internal/model/publish"
 	"github.com/shoal-project/shoal/internal/text/problem"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // MayMoveTag reports whether md may take the tag at a location from other content: if its spec says so,
@@ -40,7 +40,7 @@ type incompleteError struct{ err *publish.IncompleteError }
 // Error implements error.
 func (e incompleteError) Error() string {
 	const remedy = "to pack it nevertheless, set spec.modelSource.allowIncomplete, or add allowIncomplete=true to a Pod's annotation"
-	return "the model is incomplete (" + remedy + "): " + conditions.FirstOf(e.err.Problems, "; ")
+	return "the model is incomplete (" + remedy + "): " + words.FirstOf(e.err.Problems, "; ")
 }
 
 // Unwrap returns the cause.

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // update is one pass over containerd's folders. It writes the blocks that belong there, and removes all others.
@@ -140,11 +142,7 @@ func (u *update) problems() []Problem {
 			"or set peer.containerd.configure=false. Volumes with models work in any case", u.failed[0])})
 	}
 	if len(u.leftAlone) > 0 {
-		const shown = 3 // an Event has at most 1024 bytes
-		list := strings.Join(u.leftAlone[:min(shown, len(u.leftAlone))], "; ")
-		if more := len(u.leftAlone) - shown; more > 0 {
-			list += fmt.Sprintf("; and %d more", more)
-		}
+		list := words.FirstOf(u.leftAlone, "; ") // an Event has at most 1024 bytes
 		problems = append(problems, Problem{
 			Reason: ReasonRegistry, folders: strings.Join(u.leftFolders, "/"),
 			Message: "containerd pulls from some registries without Shoal: " + list + ". To choose the " +

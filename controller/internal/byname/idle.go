@@ -13,6 +13,7 @@ import (
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // This file decides about models without Pods. It allows the hub to free them for their room
@@ -184,7 +185,7 @@ func (p *planner) keptModels() string {
 		return ""
 	}
 	slices.Sort(kept)
-	return "These unused models stay until you delete them: " + conditions.FirstOf(kept, ", ") + ". "
+	return "These unused models stay until you delete them: " + words.FirstOf(kept, ", ") + ". "
 }
 
 // release brings back an idle model that a person has taken over. No limit applies to it any more.

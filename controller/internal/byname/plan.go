@@ -11,10 +11,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/sources"
 	"github.com/shoal-project/shoal/internal/kube/modeluse"
 	"github.com/shoal-project/shoal/internal/text/problem"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 func isOwn(md *v1alpha1.ModelDistribution) bool {
@@ -254,7 +254,7 @@ func (p *planner) count(r *request, md *v1alpha1.ModelDistribution) (refusal not
 		p.counted = wanted
 		return note{}, true
 	}
-	what := fmt.Sprintf("%s has to wait: this namespace may have only %s. ", r.Address(), conditions.Count(p.MaxModels, "model", "models"))
+	what := fmt.Sprintf("%s has to wait: this namespace may have only %s. ", r.Address(), words.Count(p.MaxModels, "model", "models"))
 	if p.makeRoom(wanted, p.countFits) {
 		return note{reason: reasonLimit, message: what + removesUnused}, false
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/shoal-project/shoal/internal/model/logins"
 	"github.com/shoal-project/shoal/internal/model/weights"
 	"github.com/shoal-project/shoal/internal/oci/upload"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // LoginError means that a source holds logins, such as tokens or private keys. Nothing was sent. Its
@@ -38,15 +39,11 @@ func (e *LoginError) Error() string {
 
 // files names the first files. It is short, because a status has room for 1024 bytes with the advice.
 func (e *LoginError) files() string {
-	const most = 4
 	var list []string
-	for _, l := range e.Logins[:min(len(e.Logins), most)] {
+	for _, l := range e.Logins {
 		list = append(list, fmt.Sprintf("%.120q (%s)", l.Path, l.Tool))
 	}
-	if more := len(e.Logins) - most; more > 0 {
-		list = append(list, fmt.Sprintf("and %d more", more))
-	}
-	return strings.Join(list, ", ")
+	return words.FirstN(4, list, ", ")
 }
 
 // CheckLogins looks for files in which tools keep logins. files are those that source has listed. It

@@ -89,16 +89,16 @@ func newRefusal(status int, header http.Header, raw []byte) *Refusal {
 	}
 	first := func(texts ...string) string {
 		for _, text := range texts {
-			if text = remote.OneLine(text); text != "" {
+			if text = remote.Excerpt(text); text != "" {
 				return text
 			}
 		}
 		return ""
 	}
 	return &Refusal{
-		Status: status, Code: first(document.Code, header.Get("X-Ms-Error-Code")), Message: remote.OneLine(document.Message),
+		Status: status, Code: first(document.Code, header.Get("X-Ms-Error-Code")), Message: remote.Excerpt(document.Message),
 		RequestID: first(header.Get("X-Oss-Request-Id"), header.Get("X-Amz-Request-Id"), header.Get("X-Ms-Request-Id")),
-		Endpoint:  remote.OneLine(document.Endpoint), Region: first(header.Get("X-Amz-Bucket-Region"), document.Region),
+		Endpoint:  remote.Excerpt(document.Endpoint), Region: first(header.Get("X-Amz-Bucket-Region"), document.Region),
 		RetryAfter: header.Get("Retry-After"),
 	}
 }

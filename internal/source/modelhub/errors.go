@@ -46,8 +46,8 @@ func (r *refusal) Error() string { return fmt.Sprintf("status %d: %s", r.status,
 
 func newRefusal(resp *http.Response, host string, raw []byte) *refusal {
 	r := &refusal{
-		host: host, status: resp.StatusCode, code: remote.OneLine(resp.Header.Get("X-Error-Code")),
-		requestID: remote.OneLine(resp.Header.Get("X-Request-Id")), retryAfter: resp.Header.Get("Retry-After"),
+		host: host, status: resp.StatusCode, code: remote.Excerpt(resp.Header.Get("X-Error-Code")),
+		requestID: remote.Excerpt(resp.Header.Get("X-Request-Id")), retryAfter: resp.Header.Get("Retry-After"),
 	}
 	r.lacksRevision = r.code == "RevisionNotFound"
 	if r.status == http.StatusTooManyRequests {
@@ -57,7 +57,7 @@ func newRefusal(resp *http.Response, host string, raw []byte) *refusal {
 	var answer struct{ Error, Message string } // the fields of Hugging Face and of ModelScope
 	_ = json.Unmarshal(raw, &answer)           // other answers are HTML
 	for _, text := range []string{resp.Header.Get("X-Error-Message"), answer.Error, answer.Message, http.StatusText(r.status)} {
-		if r.message = remote.OneLine(text); r.message != "" {
+		if r.message = remote.Excerpt(text); r.message != "" {
 			break
 		}
 	}

@@ -159,7 +159,7 @@ func (s *Source) listFolder(ctx context.Context, revision, folder string, recurs
 		case answer.Code == 0:
 			return errors.New("it has no code")
 		case !answer.Success: // although the HTTP status is 200
-			return &refusal{status: answer.Code, host: s.root.Host, message: remote.OneLine(answer.Message)}
+			return &refusal{status: answer.Code, host: s.root.Host, message: remote.Excerpt(answer.Message)}
 		case found.Files == nil && found.LatestCommitter.ID+found.LatestCommitter.ShortID == "":
 			// This is the answer for an unknown revision (neutree-ai/neutree, pull 555).
 			return &refusal{status: http.StatusOK, host: s.root.Host, lacksRevision: true}

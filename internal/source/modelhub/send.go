@@ -100,7 +100,7 @@ var listPath = regexp.MustCompile(`/api/(v1/)?models/`)
 // noteSender adds to r which server has sent it. A mirror may redirect any request to the original hub.
 func (s *Source) noteSender(r *refusal, from *url.URL) {
 	if !s.isHub(from) {
-		r.redirectedTo = remote.OneLine(from.Scheme + "://" + from.Host)
+		r.redirectedTo = remote.Excerpt(from.Scheme + "://" + from.Host)
 		r.byStorage = isStorage(from) && !listPath.MatchString(from.Path)
 	}
 }

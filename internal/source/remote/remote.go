@@ -16,14 +16,13 @@ import (
 	"math"
 	"net"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
-	"unicode"
 
 	"github.com/shoal-project/shoal/internal/certs"
 	"github.com/shoal-project/shoal/internal/egress"
 	"github.com/shoal-project/shoal/internal/retry"
+	"github.com/shoal-project/shoal/internal/text/words"
 	"github.com/shoal-project/shoal/internal/traffic/pace"
 	"github.com/shoal-project/shoal/internal/traffic/readahead"
 )
@@ -257,14 +256,9 @@ func ConnectionAdvice(err error, check string) string {
 	return cmp.Or(certs.ClockAdvice(err), fmt.Sprintf("no answer: check %s: %v", check, err))
 }
 
-// OneLine returns a server's text as one printable line of at most 200 characters, for an error.
-func OneLine(text string) string {
-	text = strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return ' '
-		}
-		return r
-	}, strings.TrimSpace(text))
+// Excerpt returns a server's text as one printable line of at most 200 characters, for an error.
+func Excerpt(text string) string {
+	text = words.OneLine(text)
 	if runes := []rune(text); len(runes) > 200 {
 		text = string(runes[:200]) + "..."
 	}

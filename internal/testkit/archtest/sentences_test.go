@@ -30,6 +30,7 @@ var readers = map[string]string{
 	"internal/oci/registry/class.go":            "registries",
 	"internal/source/oss/requests.go":           "OSS",
 	"mirror/upstreams/errors.go":                "oras-go",
+	"internal/text/userinput/value.go":          "the library for YAML",
 	"peer/gossip/transport.go":                  "memberlist",
 
 	"controller/member/otherpods.go":       "Shoal's own: it hides the names of Pods, in any wording",

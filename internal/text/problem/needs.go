@@ -3,6 +3,8 @@ package problem
 import (
 	"slices"
 	"strings"
+
+	"github.com/dustin/go-humanize/english"
 )
 
 // Needs is a set of rights that a remedy needs. Reports have it as a number, so new ones come last.
@@ -81,16 +83,7 @@ func (n Needs) Who() string {
 	}
 	var parts []string
 	for _, actor := range slices.Compact(actors) {
-		parts = append(parts, actor+", for "+list(topics[actor]))
+		parts = append(parts, actor+", for "+english.WordSeries(topics[actor], "and"))
 	}
 	return "Who must act: " + strings.Join(parts, "; ")
-}
-
-// list joins one or more words as in "a, b and c".
-func list(words []string) string {
-	last := len(words) - 1
-	if last == 0 {
-		return words[0]
-	}
-	return strings.Join(words[:last], ", ") + " and " + words[last]
 }

@@ -1,4 +1,5 @@
-// Package words aligns text in columns for people at a terminal. The commands of cmd/shoal print with it.
+// Package words puts numbers, lists and tables into words for people. Commands and components call
+// it for what they print and report.
 package words
 
 import (
@@ -69,11 +70,24 @@ func NodesHave(n, of int) string {
 	return fmt.Sprintf("%d of %s %s", n, Count(of, "node", "nodes"), verb)
 }
 
+// few is how many items of a list a message names.
+const few = 3
+
 // Names returns a text such as "a, b, c and 7 more".
 func Names(names []string) string {
-	const most = 3
-	if len(names) <= most {
+	if len(names) <= few {
 		return strings.Join(names, ", ")
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:few], ", "), len(names)-few)
+}
+
+// FirstOf joins the first three items. With the separator "; ", it returns "a; b; c; and 7 more".
+func FirstOf(all []string, separator string) string { return FirstN(few, all, separator) }
+
+// FirstN is FirstOf for another number of items.
+func FirstN(n int, all []string, separator string) string {
+	if len(all) <= n {
+		return strings.Join(all, separator)
+	}
+	return fmt.Sprintf("%s%sand %d more", strings.Join(all[:n], separator), separator, len(all)-n)
 }

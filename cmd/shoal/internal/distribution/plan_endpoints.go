@@ -6,9 +6,9 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
-	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/cloud/acr"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // This file finds private endpoints that are used from another region. They are only warnings,
@@ -60,6 +60,6 @@ func (e *estimate) warnOfPrivatePulls(host string, pulling []clusters.Cluster) {
 	}
 	if len(names) > 0 {
 		e.Warnings = append(e.Warnings, fmt.Sprintf("these clusters pull from %s, so they need a network that is "+
-			"linked to %s, or the Helm value mirror.reach: %s", host, region, conditions.FirstOf(names, ", ")))
+			"linked to %s, or the Helm value mirror.reach: %s", host, region, words.FirstOf(names, ", ")))
 	}
 }

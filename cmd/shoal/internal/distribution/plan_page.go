@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
-	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/diagnosis"
 	"github.com/shoal-project/shoal/internal/text/words"
 )
@@ -81,7 +80,7 @@ func (t *trafficEstimate) text() string {
 		message := ""
 		if r.ClusterBytes > 0 {
 			message = fmt.Sprintf("up to %s of it for clusters whose regions have no registry: %s",
-				words.Bytes(r.ClusterBytes), conditions.FirstOf(r.Clusters, ", "))
+				words.Bytes(r.ClusterBytes), words.FirstOf(r.Clusters, ", "))
 		}
 		rows = append(rows, []string{cmp.Or(r.Region, "(unknown)"), words.Bytes(r.Bytes), message})
 	}

@@ -7,9 +7,9 @@ import (
 
 	"github.com/shoal-project/shoal/api/v1alpha1"
 	"github.com/shoal-project/shoal/controller/clusters"
-	"github.com/shoal-project/shoal/controller/conditions"
 	"github.com/shoal-project/shoal/controller/registries"
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // trafficEstimate says how many bytes would cross between regions.
@@ -188,7 +188,7 @@ func (e *estimate) pullingClusters(md *v1alpha1.ModelDistribution, m registries.
 	}
 	if len(unknown) > 0 {
 		e.note("these clusters have no known region, and each may add a copy to the traffic: %s",
-			conditions.FirstOf(unknown, ", "))
+			words.FirstOf(unknown, ", "))
 	}
 	return pulling
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/shoal-project/shoal/controller/member"
 	"github.com/shoal-project/shoal/internal/builtin"
+	"github.com/shoal-project/shoal/internal/text/words"
 )
 
 // checkNoPodUsesModels returns an error if Pods have mounted models, and waits for Pods that are terminating. The
@@ -36,12 +36,8 @@ func (cfg *Config) checkNoPodUsesModels(ctx context.Context) error {
 	if err != nil || len(users) == 0 {
 		return err
 	}
-	const most = 10
 	slices.Sort(users)
-	named := strings.Join(users[:min(len(users), most)], ", ")
-	if len(users) > most {
-		named += fmt.Sprintf(", and %d more", len(users)-most)
-	}
+	named := words.FirstN(10, users, ", ")
 	return fmt.Errorf("nothing was removed, because Pods that mount models could not be deleted without Shoal: %s. "+
 		"Delete them, with the Deployments that make them, and uninstall again%s", named, cfg.Release.rollbackAdvice())
 }
