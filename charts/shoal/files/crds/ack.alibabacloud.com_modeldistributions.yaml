@@ -336,7 +336,7 @@ spec:
                         type: string
                         x-kubernetes-validations:
                         - message: give the model as owner/name, for example Qwen/Qwen3-8B,
-                            without the hub's address; put a suffix such as :Q4_K_M
+                            without the site's address; put a suffix such as :Q4_K_M
                             into modelSource.quantization, one such as @v1 into revision,
                             and a folder or file into modelSource.include
                           rule: self.matches('^([A-Za-z0-9_][A-Za-z0-9._-]*/)?[A-Za-z0-9_][A-Za-z0-9._-]*$')
@@ -440,7 +440,7 @@ spec:
                         - message: give the model as owner/name, for example Qwen/Qwen3-8B
                           rule: self.contains('/')
                         - message: give the model as owner/name, for example Qwen/Qwen3-8B,
-                            without the hub's address; put a suffix such as :Q4_K_M
+                            without the site's address; put a suffix such as :Q4_K_M
                             into modelSource.quantization, one such as @v1 into revision,
                             and a folder or file into modelSource.include
                           rule: self.matches('^([A-Za-z0-9_][A-Za-z0-9._-]*/)?[A-Za-z0-9_][A-Za-z0-9._-]*$')
@@ -1489,6 +1489,24 @@ spec:
                 - Deleting
                 - Idle
                 type: string
+              problem:
+                description: Who can correct what keeps the model from being Ready.
+                  shoal explain and the Events of Pods show it.
+                properties:
+                  needs:
+                    description: |-
+                      The rights that the remedies in the messages need, beyond those of a namespace's admin:
+                      Helm, Doctor, Nodes, ShoalPods, ClusterObjects, ModelDistributions or Registry.
+                    items:
+                      type: string
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  reason:
+                    description: |-
+                      RegistryFull if the built-in registry has no room for the model, or NotSigned if the nodes of
+                      a cluster refuse it. The conditions have the general reason Failed for both.
+                    type: string
+                type: object
               recorded:
                 description: The image that a model which Pods have named gets back.
                   It replaces status.digest while the model is idle.

@@ -340,7 +340,7 @@ spec:
               pullSecret:
                 description: |-
                   The Secret (kubernetes.io/dockerconfigjson) with which the region's mirror pulls the image. The hub writes it
-                  into the namespace of Shoal in this cluster. The names of release 0.0.1, NAMESPACE.NAME.pull, are accepted too.
+                  into the namespace of Shoal in this cluster. A name NAMESPACE.NAME.pull is accepted too.
                 maxLength: 253
                 type: string
                 x-kubernetes-validations:
