@@ -3,12 +3,8 @@ package modeluse
 import (
 	"slices"
 	"strings"
-)
 
-// A warning of the packing may end with one of these, and then with words for the annotation.
-const (
-	addNeeded  = ". Add: "
-	addSmaller = ". To save space, add: "
+	"github.com/shoal-project/shoal/internal/model/choice"
 )
 
 // Advice is a warning of the packing, applied to an entry of the annotation.
@@ -22,12 +18,13 @@ type Advice struct {
 
 // ReadWarning splits a warning in the status of a ModelDistribution.
 func ReadWarning(warning string) Advice {
-	needed, smaller := strings.LastIndex(warning, addNeeded), strings.LastIndex(warning, addSmaller)
+	needed := strings.LastIndex(warning, choice.AddNeeded)
+	smaller := strings.LastIndex(warning, choice.AddSmaller)
 	switch {
 	case needed > smaller:
-		return Advice{Problem: warning[:needed], Words: warning[needed+len(addNeeded):], Needed: true}
+		return Advice{Problem: warning[:needed], Words: warning[needed+len(choice.AddNeeded):], Needed: true}
 	case smaller > needed:
-		return Advice{Problem: warning[:smaller], Words: warning[smaller+len(addSmaller):]}
+		return Advice{Problem: warning[:smaller], Words: warning[smaller+len(choice.AddSmaller):]}
 	}
 	return Advice{Problem: warning}
 }

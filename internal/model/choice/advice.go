@@ -29,8 +29,15 @@ var (
 	special = regexp.MustCompile(`(^|/)-|[^\w./+-]`)
 )
 
+// One of these separates a warning from its remedy, which is in words of the annotation
+// shoal.dev/use. Admission reads the remedy from status.warnings, so they are a stored format.
+const (
+	AddNeeded  = ". Add: "
+	AddSmaller = ". To save space, add: "
+)
+
 // Advice returns warnings about what a program will miss, and then about what it will not read.
-// A remedy follows ". Add: " or ". To save space, add: ", in words of the annotation shoal.dev/use.
+// A remedy follows AddNeeded or AddSmaller.
 func (o *Outcome) Advice(ctx context.Context) []string {
 	v := o.last.Load()
 	if v == nil {
@@ -71,7 +78,7 @@ func (v *inventory) warnOfDropped(ownCode bool) (warnings []string) {
 	const text = "the patterns leave out files that programs load with the weights: "
 	if len(notIncluded) > 0 {
 		words := listOption("include", v.globs.Include, patterns)
-		warnings = append(warnings, withRemedy(text+Names(notIncluded), ". Add: ", words))
+		warnings = append(warnings, withRemedy(text+Names(notIncluded), AddNeeded, words))
 	}
 	if len(excluded) > 0 {
 		warnings = append(warnings, fmt.Sprintf("%s%s; change the exclude pattern %.50q", text, Names(excluded), culprits[0]))

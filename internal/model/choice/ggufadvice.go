@@ -61,7 +61,7 @@ func (v *inventory) warnOfGGUF() (warnings []string) {
 	for _, r := range rivals {
 		text := fmt.Sprintf("%s. A program that needs only %s does not read %s",
 			problem, Names([]string{r.series}), units.BytesSize(float64(bytesOf(wanted)-sizes[r.series])))
-		warnings = append(warnings, withRemedy(text, toSaveSpace, r.exclude))
+		warnings = append(warnings, withRemedy(text, AddSmaller, r.exclude))
 	}
 	doubtful := slices.DeleteFunc(models, func(f model.File) bool {
 		_, isWanted := sizes[seriesName(f.Path)]
@@ -73,7 +73,7 @@ func (v *inventory) warnOfGGUF() (warnings []string) {
 		text := fmt.Sprintf("these files are not in %s, but stay because they may be parts of the model: %s. "+
 			"A program that loads none of them does not read %s",
 			asPattern(v.globs.Quantization), Names(seriesOf(paths)), sizeText(doubtful))
-		warnings = append(warnings, withRemedy(text, toSaveSpace, v.excludeGGUF(paths)))
+		warnings = append(warnings, withRemedy(text, AddSmaller, v.excludeGGUF(paths)))
 	}
 	return warnings
 }

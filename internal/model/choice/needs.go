@@ -241,7 +241,7 @@ func (n *needs) warnings() (warnings []string) {
 		for _, name := range names {
 			words = append(words, n.scheme+name+n.others[name].option())
 		}
-		warnings = append(warnings, withRemedy("the model needs other repositories: "+Names(names), ". Add: ", words...))
+		warnings = append(warnings, withRemedy("the model needs other repositories: "+Names(names), AddNeeded, words...))
 	}
 	if n.kernelsFor != "" {
 		warnings = append(warnings, "on a GPU, transformers fetches its kernels for "+n.kernelsFor+" from Hugging Face: "+

@@ -14,9 +14,6 @@ import (
 	"github.com/shoal-project/shoal/internal/source"
 )
 
-// toSaveSpace comes before the words of a remedy that is optional.
-const toSaveSpace = ". To save space, add: "
-
 // format is a form of the weights among which a program chooses.
 type format struct {
 	name  string // for a warning; "" if no advice keeps the format
@@ -163,11 +160,11 @@ func (v *inventory) warnOfSpace() (warnings []string) {
 			words = append(words, listOption("exclude", v.globs.Exclude, excludes.Exclude))
 		}
 		if saves(rest, oneCopy) {
-			warnings = append(warnings, withRemedy(text+" does not read "+saved(rest), toSaveSpace, words...))
+			warnings = append(warnings, withRemedy(text+" does not read "+saved(rest), AddSmaller, words...))
 		}
 	}
 	if len(warnings) == 0 && saves(oneCopy, packed) {
-		return []string{"weights=one saves " + saved(oneCopy) + ": " + Names(missingIn(oneCopy, packed)) + toSaveSpace + "weights=one"}
+		return []string{"weights=one saves " + saved(oneCopy) + ": " + Names(missingIn(oneCopy, packed)) + AddSmaller + "weights=one"}
 	}
 	return warnings
 }

@@ -98,7 +98,7 @@ func (v *inventory) warnOfTraining() []string {
 	if len(excludes.Exclude) == 0 {
 		return []string{text}
 	}
-	return []string{withRemedy(text, toSaveSpace, listOption("exclude", v.globs.Exclude, excludes.Exclude))}
+	return []string{withRemedy(text, AddSmaller, listOption("exclude", v.globs.Exclude, excludes.Exclude))}
 }
 
 // statePatterns returns patterns for a result of stateOf, the widest first.
