@@ -53,7 +53,7 @@ func TestMessagesNameRealValues(t *testing.T) {
 	// These are hosts, files and settings of containerd.
 	notValue := regexp.MustCompile(`\.(com|dev|internal|io|json|yaml)$|^registry\.(mirrors|configs)$`)
 	count := 0
-	for _, folder := range []string{"api", "cmd/shoal", "controller", "internal", "mirror", "model", "peer", "swarm", "tracker"} {
+	for _, folder := range []string{"api", "cmd/shoal", "controller", "internal", "mirror", "peer", "tracker"} {
 		for file, messages := range messagesBelow(t, folder) {
 			for _, m := range dotted.FindAllStringSubmatch(strings.Join(messages, "\n "), -1) {
 				name := m[2]

@@ -153,6 +153,11 @@
     means: The built-in registry is turned off, does not answer, or has a problem with its storage.
     who: operator
     do: Follow the message, and see [the built-in registry](built-in-registry.md).
+  - name: RegistryFull
+    in: "`status.problem`"
+    means: The built-in registry has no room for the model's image.
+    who: either
+    do: Delete models, or give [the built-in registry](built-in-registry.md) more room. The message says how much is missing.
   - name: NodeDisk
     in: "`Durable`"
     means: The only copy of the image is on the disk of one node. Pods can use the model.

@@ -157,7 +157,7 @@ func differs(what, saved, now string) error {
 
 // ReasonMisfit is the problem of a Pod that no cache fits. Its remedy is to save the Pod's cache. A
 // Pod may have no name during its admission, so only its Event has that command.
-const ReasonMisfit = "NoCacheFits"
+const ReasonMisfit = "noCacheFits"
 
 // Misfit returns a problem with ReasonMisfit.
 func Misfit(format string, args ...any) error {

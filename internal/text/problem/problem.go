@@ -10,7 +10,8 @@ import "fmt"
 
 // Problem is an error with what a program has to know about it.
 type Problem struct {
-	// Reason is one word, such as those of package stuck. It may be "".
+	// Reason is one word, such as those of package stuck. It may be "". One that users see begins
+	// with a capital letter, and is explained in the manual.
 	Reason string
 	// Err says what is wrong.
 	Err error

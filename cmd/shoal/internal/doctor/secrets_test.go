@@ -47,7 +47,9 @@ func TestSecretsOf(t *testing.T) {
 	var fields []string
 	secretFields(reflect.ValueOf(&spec).Elem(), "spec", func(path string) {
 		fields = append(fields, path)
-		if got := secretsOf(&spec); !slices.Equal(got, []string{path}) {
+		read := spec.DeepCopy()
+		read.ResolveAliases() // as the client does
+		if got := secretsOf(read); !slices.Equal(got, []string{path}) {
 			t.Errorf("with only %s, the Secrets are %q", path, got)
 		}
 	})

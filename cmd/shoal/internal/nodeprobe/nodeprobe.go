@@ -51,7 +51,7 @@ type Result struct {
 }
 
 // Why a node does not accept the certificate of a registry.
-const ReasonUnknownAuthority, ReasonDates = "UnknownAuthority", "CertificateDates"
+const ReasonUnknownAuthority, ReasonDates = "unknownAuthority", "certificateDates"
 
 // Config says what a probe tries.
 type Config struct {
