@@ -55,23 +55,33 @@ func TestSearchForState(t *testing.T) {
 	}
 }
 
-// TestCopyButtons: of a block with prompts, the button copies the commands and nothing else.
+// TestCopyButtons: of a block with prompts, the button copies whole commands and nothing else.
 func TestCopyButtons(t *testing.T) {
 	b, address := open(t)
 	b.Open(address + "/walk-through.html")
 	const copied = `await new Promise(resolve => {
 		const block = [...document.querySelectorAll(".highlight")]
-			.find(h => h.innerText.includes("create secret generic access"))
+			.find(h => h.innerText.includes(arguments[0]))
 		document.execCommand = () => resolve(document.activeElement.value)
 		block.querySelector("[data-clipboard-target]").click()
 	})`
-	got := browser.Eval[string](b, copied)
-	const want = `kubectl --context hangzhou create secret generic access \
-    --from-literal=akId="$READER_ID" --from-literal=akSecret="$READER_SECRET"
-kubectl --context hangzhou create secret docker-registry push-secret \
-`
-	if !strings.HasPrefix(got, want) || strings.Contains(got, "created") {
-		t.Errorf("the button copies\n%s", got)
+	for name, tc := range map[string]struct{ begins, has, output string }{
+		"continued lines": {
+			begins: "kubectl --context hangzhou create secret generic access \\\n",
+			has:    `"$READER_SECRET"` + "\nkubectl --context hangzhou create secret docker-registry",
+			output: "secret/access created",
+		},
+		"a loop": {
+			begins: "for c in hangzhou beijing; do\n",
+			has:    "model-3.safetensors\n  done",
+			output: "deployment.apps/server created",
+		},
+	} {
+		got := browser.Eval[string](b, copied, tc.output)
+		isWhole := strings.HasPrefix(got, tc.begins) && strings.Contains(got, tc.has)
+		if !isWhole || strings.Contains(got, tc.output) {
+			t.Errorf("%s: the button copies\n%s", name, got)
+		}
 	}
 }
 

@@ -16,8 +16,8 @@ DIAGRAM = re.compile(r"^```mermaid\n.*?^```$", re.MULTILINE | re.DOTALL)
 CHART = re.compile(r"^!\[.*\]\(\S+\.svg\)$", re.MULTILINE)
 FRAME = '<div class="picture" markdown>\n\n\\g<0>\n\n</div>'
 BLOCK = re.compile(r"^```\w+\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-# What follows a prompt, with the lines that continue it.
-COMMAND = re.compile(r"^\$ ((?:.*\\\n)*.*)$", re.MULTILINE)
+# What follows a prompt, with the indented lines that continue it.
+COMMAND = re.compile(r"^\$ (.*(?:\n  .*)*)", re.MULTILINE)
 STYLE = "assets/stylesheets/site.css"
 MERMAID = "assets/javascripts/mermaid.min.js"
 # Pages for maintainers come last in a search.

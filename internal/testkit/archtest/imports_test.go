@@ -133,7 +133,7 @@ var kubernetes = []string{"api", "api/...", "controller", "controller/...", "cmd
 var unrestricted = []string{"bench", "bench/...", "test", "test/..."}
 
 // judge checks whether the package importer may import the package imported. It returns what is wrong, or "" if the
-// import is allowed. importer is a path in this module, such as peer/store. imported is a complete import path.
+// import is allowed. importer is a path in this module, such as peer/swarm. imported is a complete import path.
 func judge(importer, imported string) string {
 	for _, l := range libraries {
 		if !strings.HasPrefix(imported, l.prefix) || matches(importer, unrestricted) {
