@@ -6,6 +6,7 @@
 package userinput
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -46,7 +47,22 @@ func read(r io.Reader, name string, limit int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Text(raw), nil
+	text := Text(raw)
+	if err := refuseInnerMark(text); err != nil {
+		return nil, fmt.Errorf("%s, %w", name, err)
+	}
+	return text, nil
+}
+
+// refuseInnerMark refuses files that were joined with their byte order marks. A parser of PEM would
+// skip the block after such a mark, and one of YAML can take the mark for a part of a name.
+func refuseInnerMark(text []byte) error {
+	before, _, found := bytes.Cut(text, []byte("\ufeff"))
+	if !found {
+		return nil
+	}
+	return fmt.Errorf("line %d: a byte order mark is within the text: "+
+		"save files without one before you join them", bytes.Count(before, []byte("\n"))+1)
 }
 
 // Text removes a byte order mark from the beginning of raw, and converts to UTF-8 if that mark says

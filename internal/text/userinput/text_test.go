@@ -34,6 +34,7 @@ func TestRead(t *testing.T) {
 		"at the limit":    {"12345678", "12345678"},
 		"above the limit": {"123456789", "f is larger than the limit of 8B"},
 		"cut UTF-16":      {"\xff\xfea\x00b", "a\ufffd"},
+		"joined files":    {"a\n\ufeffb", "f, line 2: a byte order mark is within the text"},
 		"no mark":         {"a\x00\xe9\x00", "a\x00\xe9\x00"},
 	} {
 		text, err := read(strings.NewReader(tc.raw), "f", 8)

@@ -105,10 +105,6 @@ func checkLines(text []byte) error {
 		if !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0 {
 			return fmt.Errorf("line %d: unknown encoding: save the file as UTF-8", number)
 		}
-		if bytes.ContainsRune(line, '\ufeff') { // the parser can take it for a part of a name
-			return fmt.Errorf("line %d: a byte order mark is within the text: "+
-				"save files without one before you join them", number)
-		}
 		for i, c := range line {
 			isItem := c == '-' && (i+1 == len(line) || line[i+1] <= ' ' || line[i+1] >= utf8.RuneSelf)
 			if isItem || strings.IndexByte(",:?[{", c) >= 0 {
@@ -120,7 +116,7 @@ func checkLines(text []byte) error {
 				number, maxValues)
 		}
 	}
-	return nil
+	return refuseInnerMark(text)
 }
 
 // checker refuses what the library would misread, or could not read in bounded time and memory.
