@@ -7,9 +7,9 @@ import (
 	"github.com/shoal-project/shoal/internal/text/problem"
 )
 
-// This file records the Events of users' Pods. All loops of the controller use it, so that each
-// Event fits into the API server's limit, and says who must act if the Pod's owner lacks the rights
-// for its remedy.
+// This file records the Events of users' Pods for all loops of the controller. It shortens each
+// Event to the API server's limit. If the Pod's owner lacks the rights for the remedy, it adds who
+// must act.
 
 // PodEvent has the fields of an Event of the API group events.k8s.io.
 type PodEvent struct {

@@ -1,3 +1,3 @@
-// Package cli has what the commands of shoal share: their manners for arguments and output, the
-// values of flags that several of them have, and the release that they report.
+// Package cli has what the commands of shoal share. It checks their arguments, adds -o json,
+// parses common flags, and names the release of the program.
 package cli
